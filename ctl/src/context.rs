@@ -121,7 +121,7 @@ impl Context {
         let ui = Ui::new(global, terminal)?;
         let environment = Environment::read();
         let target = Target::of(global, &environment, &ui.settings)?;
-        let client = target.client(global, &environment)?.resolving_names_once();
+        let client = target.client(global, &environment)?.resolving_names_once().planning();
         Ok(Self { client, target, warned: Mutex::default(), cas_compared: Once::new(), ui })
     }
 

@@ -165,10 +165,15 @@ pub struct Proof {
     pub earlier_booted_at: Option<Timestamp>,
 }
 
+/// See [`Proof::differs`].
+pub fn differs(damage: &str) -> bool {
+    damage.ends_with(DIFFERS)
+}
+
 impl Proof {
     /// Whether the backup [`DIFFERS`], perhaps beside other damage.
     pub fn differs(&self) -> bool {
-        self.damage.as_ref().is_some_and(|damage| damage.ends_with(DIFFERS))
+        self.damage.as_deref().is_some_and(differs)
     }
 
     /// When this backup or an expired one before it was last verified.

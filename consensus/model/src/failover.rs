@@ -16,6 +16,15 @@ pub const TRIES_WITHIN: Duration = Duration::from_hours(1);
 /// With fewer nodes, only one votes, and its loss ends the quorum.
 pub const NODES_MIN: usize = 3;
 
+/// What a failover needs of Ceph's blocklist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FenceRights {
+    /// Each one adds entries.
+    Block,
+    /// Some must also replace one.
+    All,
+}
+
 /// Who begins the failover of a VM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

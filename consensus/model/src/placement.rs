@@ -35,6 +35,8 @@ const GROUP_MEMBER: i64 = 10_000;
 
 /// The memory that QEMU itself needs for a VM, in addition to the guest's memory: 50 to 100 MiB.
 pub const QEMU_MEMORY: ByteSize = ByteSize::mib(80);
+/// It follows the name of a node.
+pub const NO_LIBVIRT: &str = "cannot reach its libvirt; see waifuctl doctor";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
@@ -117,6 +119,8 @@ pub struct Candidate {
     pub name: NodeName,
     /// Whether its peers receive heartbeats from it.
     pub alive: bool,
+    /// Without, it gets only a VM that fits nowhere else.
+    pub has_libvirt: bool,
     pub cordoned: bool,
     pub capacity: Capacity,
     /// The CPU model and the machine type that it can provide, if they are known.
@@ -292,6 +296,9 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
             Some(why) => rejected.push((candidate.name.clone(), why)),
         }
     }
+    let has_libvirt = fit.iter().any(|candidate| candidate.has_libvirt);
+    let avoided = fit.extract_if(.., |candidate| has_libvirt && !candidate.has_libvirt);
+    rejected.extend(avoided.map(|candidate| (candidate.name.clone(), NodeRejection::Pool(NO_LIBVIRT.to_owned()))));
     rejected.sort_by(|(a, _), (b, _)| a.cmp(b));
     let mut scored: Vec<(Score, &Candidate)> = scores(request, &fit).into_iter().zip(fit).collect();
     scored.sort_by_key(|(score, candidate)| (Reverse(score.sum()), candidate.name.clone(), candidate.id));
@@ -307,6 +314,7 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
         }
         Some((next, _)) => format!("{} of {} nodes", score.advantage(next), scored.len()),
     };
+    let reason = if has_libvirt { reason } else { format!("{reason}; the VM waits until libvirt is back there") };
     Ok(Decision { node: winner.id, name: winner.name.clone(), reason, rejected })
 }
 

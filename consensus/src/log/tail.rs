@@ -147,12 +147,12 @@ mod tests {
         let tail = tail(5..9);
         assert_eq!(indexes(&tail, 0..100), [5, 6, 7, 8]);
         assert_eq!(indexes(&tail, 6..8), [6, 7]);
-        assert_eq!(indexes(&tail, 9..12), []);
-        assert_eq!(indexes(&tail, 0..5), []);
+        assert_eq!(indexes(&tail, 9..12), [0_u64; 0]);
+        assert_eq!(indexes(&tail, 0..5), [0_u64; 0]);
         #[expect(clippy::reversed_empty_ranges, reason = "a reader may ask for it")]
         let reversed = 8..6;
-        assert_eq!(indexes(&tail, reversed), []);
-        assert_eq!(indexes(&Tail::default(), 0..9), []);
+        assert_eq!(indexes(&tail, reversed), [0_u64; 0]);
+        assert_eq!(indexes(&Tail::default(), 0..9), [0_u64; 0]);
     }
 
     #[test]

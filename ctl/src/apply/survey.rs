@@ -63,8 +63,16 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
     plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
     coming.node_labels = plan.steps.iter().any(|step| matches!(step.action, Action::Label { .. }));
     let kept: BTreeSet<VmName> = wanted.vms.iter().map(|vm| vm.document.name.clone()).collect();
-    let steps = stream::iter(wanted.vms).map(|vm| create_or_change(context, vm, &coming)).buffered(AT_ONCE);
-    plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
+    let found = stream::iter(wanted.vms).map(|vm| with_present(context, vm)).buffered(AT_ONCE);
+    let mut found: Vec<_> = found.try_collect().await?;
+    // Each dry run counts the VMs and replicas that the earlier ones have placed, so they go in the order of the steps.
+    found.sort_by_key(|(wanted, vm)| (vm.is_none(), wanted.document.name.clone()));
+    for (wanted, vm) in found {
+        plan.steps.push(match vm {
+            Some(vm) => change(context, wanted, vm).await?,
+            None => new(context, wanted, &coming).await?,
+        });
+    }
     if !prune.is_empty() {
         let filter: Filter = prune.iter().cloned().map(Term::Label).collect();
         let labelled = context.value(context.client.vms(&filter).await?);
@@ -133,11 +141,11 @@ async fn labels(context: &Context, wanted: WantedNode) -> Result<Step, Failure> 
     Ok(Step { object, action, notes: Vec::new() })
 }
 
-/// The step for a VM that is in a file.
-async fn create_or_change(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Step, Failure> {
+/// A document with the VM of its name, if there is one.
+async fn with_present(context: &Context, wanted: WantedVm) -> Result<(WantedVm, Option<Vm>), Failure> {
     match context.client.vm(&wanted.document.name).await {
-        Ok(answer) => change(context, wanted, context.value(answer)).await,
-        Err(error) if wait::is_missing(&error) => new(context, wanted, coming).await,
+        Ok(answer) => Ok((wanted, Some(context.value(answer)))),
+        Err(error) if wait::is_missing(&error) => Ok((wanted, None)),
         Err(error) => Err(error.into()),
     }
 }

@@ -130,10 +130,17 @@ fn short_key(key: &str) -> String {
 }
 
 async fn dry(context: &Context, requests: &[VmCreate], sources: &Sources) -> Result<(), Failure> {
-    // The requests differ only in the name, so one preview is enough.
-    let Some(request) = requests.first() else { return Ok(()) };
-    let found = context.client.preview_vm(request).await.map_err(|error| sources.name_files(error.into()))?;
-    let found = context.value(found);
+    let mut first = None;
+    for request in requests {
+        let found = context.client.preview_vm(request).await.map_err(|error| sources.name_files(error.into()))?;
+        let found = context.value(found);
+        if requests.len() > 1 {
+            let name = request.name.as_ref().map_or("one", VmName::as_str);
+            context.hint(&format!("{name} would go to {}", found.placement.node));
+        }
+        first.get_or_insert(found);
+    }
+    let Some(found) = first else { return Ok(()) };
     sources.warn(&context.progress, &found.warnings);
     context.out.whole(&found, |style| preview(&found, style).render())
 }

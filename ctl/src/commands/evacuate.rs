@@ -49,10 +49,17 @@ async fn plan(
     is_due: impl Fn(&Vm) -> bool,
     query: &MigrateQuery,
 ) -> Result<(usize, bool), Failure> {
-    let needed = context.value(context.client.node(node).await?).needs_version;
+    let record = context.value(context.client.node(node).await?);
     let mut vms = context.value(context.client.vms(&Filter::default()).await?);
     vms.retain(|vm| vm.phase == Phase::Live && is_due(vm));
-    if let Some(version) = needed.filter(|_| !vms.is_empty()) {
+    // The node moves them in this order.
+    vms.sort_by_key(|vm| vm.failover.is_manual());
+    if !record.alive && !vms.is_empty() {
+        context.hint(&format!(
+            "{node} is silent, so it cannot move its VMs; if it stays off:  waifuctl failover --from-node {node}"
+        ));
+    }
+    if let Some(version) = record.needs_version.filter(|_| !vms.is_empty()) {
         let message = format!("{node} cannot move its VMs: its waifud is too old for the cluster's feature level");
         return Err(Failure::ended(
             Exit::Failed,

@@ -13,7 +13,7 @@ use crate::{
 use waifud_api::{
     exit::Exit,
     filter::Filter,
-    migration::MigrateQuery,
+    migration::{MigrateQuery, Obstacle},
     problem::ProblemCode,
     replica::{FailoverPlan, FailoverQuery},
     vm::Vm,
@@ -57,10 +57,19 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     }
     let plan = async |name: &VmName| {
         context.client.follow(&context.value(context.client.vm(name).await?));
-        Ok(vec![
-            wait::job(context, context.client.fail_over(name, FailoverQuery { to: to.clone(), force, dry_run: true }))
-                .await?,
-        ])
+        let query = FailoverQuery { to: to.clone(), force, dry_run: true };
+        let plan = wait::job(context, context.client.fail_over(name, query)).await?;
+        for Obstacle { why, remedy } in &plan.obstacles {
+            if plan.owner_answers && !force {
+                let remedy = format!(
+                    "{remedy}. If {} cannot run it, do without that node: waifuctl failover {name} --force",
+                    plan.from
+                );
+                return Err(Failure::ended(Exit::Failed, format!("{name} cannot move: {why}"), remedy));
+            }
+            context.hint(&format!("warning: {name} may not start: {why}"));
+        }
+        Ok(vec![plan])
     };
     let (mut plans, mut ends) = Selection::new(names, label, false).each(context, plan).await?;
     plans.iter_mut().for_each(|plan| plan.owner_answers &= !force);

@@ -6,7 +6,7 @@ use crate::{
 };
 use waifud_api::backup::{Backup, BackupEntry, BackupSchedule, BackupStatus, BackupTarget};
 use waifud_model::{
-    backup::{Coverage, DIFFERS, VANISHED},
+    backup::{Coverage, VANISHED, differs},
     name::VmName,
     scope::Scope,
 };
@@ -84,7 +84,9 @@ impl Row for Backup {
 pub(crate) fn details(backup: &Backup, style: &Style) -> Details {
     let remedy = match backup.damage.as_deref() {
         Some(VANISHED) => "find out who deleted it; then: waifuctl backup delete --vanished",
-        Some(DIFFERS) => "to compare its files with those of the guest: waifuctl backup restore ID --as NAME",
+        Some(damage) if differs(damage) => {
+            "keep it; to compare its files with those of the guest: waifuctl backup restore ID --as NAME"
+        }
         _ => "make a new backup, which stores the damaged data again; verify the others; then delete this one",
     };
     Details::default()

@@ -45,7 +45,10 @@ pub(crate) fn notes(plan: &MigrationPlan) -> impl Iterator<Item = String> {
     let left = plan.left_behind.iter().filter(|_| plan.to.is_some());
     let left =
         left.map(|what| format!("{} leaves {what} on {}; see waifuctl disk list --unclaimed", plan.vm, plan.from));
-    left.chain(plan.obstacles.iter().map(|one| format!("{} cannot move: {} ({})", plan.vm, one.why, one.remedy)))
+    let erased = plan.to.iter().flat_map(|to| plan.erases.iter().map(move |what| (to, what)));
+    let erased = erased.map(|(to, what)| format!("to make room for {}, {to} erases {what}", plan.vm));
+    left.chain(erased)
+        .chain(plan.obstacles.iter().map(|one| format!("{} cannot move: {} ({})", plan.vm, one.why, one.remedy)))
 }
 
 /// `moving to n2`, or what it waits for.

@@ -21,6 +21,8 @@ pub enum KeyError {
     /// The file's permissions allow others to read the key, so it is no longer secret.
     #[error("{0} can be read by others (mode {1:03o}); remove it, and a new key will be created")]
     Readable(PathBuf, u32),
+    #[error("{0} is damaged; delete it, and a new key will be created. Laptops then need their files updated")]
+    Damaged(PathBuf),
     #[error("could not read or create the key file {path}")]
     File {
         path: PathBuf,
@@ -68,9 +70,9 @@ impl PrivateKey {
         if mode & 0o077 != 0 {
             return Err(KeyError::Readable(path.to_owned(), mode));
         }
-        let mut text = String::new();
-        file.read_to_string(&mut text).map_err(failed)?;
-        text.trim().parse()
+        let mut text = Vec::new();
+        file.read_to_end(&mut text).map_err(failed)?;
+        String::from_utf8_lossy(&text).trim().parse().map_err(|_| KeyError::Damaged(path.to_owned()))
     }
 
     fn save(&self, path: &Path) -> io::Result<()> {
@@ -213,7 +215,7 @@ mod tests {
         let path = room.path().join("key");
         std::fs::write(&path, "not a key").unwrap();
         std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        assert!(matches!(PrivateKey::load_or_make(&path), Err(KeyError::Malformed)));
+        assert!(matches!(PrivateKey::load_or_make(&path), Err(KeyError::Damaged(_))));
         assert_eq!(std::fs::read(&path).unwrap(), b"not a key");
     }
 

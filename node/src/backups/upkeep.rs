@@ -174,7 +174,7 @@ impl Backups {
         }
         let me = self.node.id;
         let mut vms = consensus.read(move |view| view.vms_on(me)).await?;
-        vms.retain(|vm| vm.phase == Phase::Live && vm.moves.current.is_none());
+        vms.retain(|vm| vm.phase == Phase::Live && !self.node.jobs.is_moving(vm));
         let by_id: BTreeMap<_, _> = vms.iter().map(|vm| (vm.id, vm)).collect();
         self.pace.update(|id, target| {
             let vm = by_id.get(&id)?;

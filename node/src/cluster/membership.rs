@@ -44,10 +44,8 @@ pub(crate) enum MemberState {
 
 /// Reads the first table of a machine that has just joined.
 pub(crate) fn read_first_table(path: &Path) -> io::Result<PeerTable> {
-    match files::read(path)? {
-        Some(text) => serde_json::from_slice(&text).map_err(io::Error::other),
-        None => Ok(PeerTable::new()),
-    }
+    let remedy = "delete it. If this node then finds no other one, remove it from the cluster and let it join again";
+    Ok(files::read_json(path, remedy)?.unwrap_or_default())
 }
 
 /// Stores the first table for the first start, durably.

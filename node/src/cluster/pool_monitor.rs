@@ -2,7 +2,7 @@
 
 use super::own_record::complete_record;
 use crate::{
-    doctor::Probe,
+    doctor::{Probe, WITHIN},
     jobs::{Jobs, Problem},
 };
 use std::{
@@ -17,7 +17,7 @@ use waifud_gossip::membership::Gossip;
 use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
-    failover::{is_on_ceph, is_shared},
+    failover::{FenceRights, is_on_ceph, is_shared},
     ids::NodeId,
     level,
     name::VmName,
@@ -167,6 +167,18 @@ fn judge(pool: &PoolStatus) -> Finding {
             Finding::wrong(Check::Other, format!("pool {name} is unavailable"), "its VMs wait", problem)
         }
         PoolHealth::Full => Finding::wrong(Check::Other, seen, "its VMs are paused until there is room", remedy),
+        _ if pool.is_stuck => Finding::wrong(
+            Check::Other,
+            format!("pool {name} reads, but does not write"),
+            "the writes of its guests hang",
+            problem,
+        ),
+        PoolHealth::Low if pool.settings.ceph.is_some() => Finding::warning(
+            Check::Other,
+            seen,
+            "it takes no new disks and scheduled snapshots; when it is full, its guests stand still",
+            remedy,
+        ),
         _ if pool.is_shared => Finding::warning(
             Check::Other,
             format!("pool {name} shares its directory"),
@@ -281,5 +293,35 @@ impl Probe for PoolMonitor {
             Err(error) => findings.push(Finding::unknown(Check::Other, chain(&error))),
         }
         findings.into_iter().map(|finding| finding.about(self.topic())).collect()
+    }
+}
+
+/// A probe of its own, because it waits for Ceph.
+#[derive(Debug)]
+pub(crate) struct FenceProbe {
+    pub(crate) jobs: Arc<Jobs>,
+    /// What the last attempt has found. One that takes too long for the doctor counts the next time.
+    pub(crate) missing: Arc<Mutex<Option<(String, String)>>>,
+}
+
+#[async_trait]
+impl Probe for FenceProbe {
+    fn topic(&self) -> &'static str {
+        "fence"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let pools = self.jobs.pools.clone();
+        let missing = self.missing.clone();
+        let attempt = tokio::spawn(async move {
+            let found = pools.missing_right(|_| true, FenceRights::All).await;
+            *lock(&missing) = found;
+        });
+        let _late = tokio::time::timeout(WITHIN * 9 / 10, attempt).await;
+        let missing = lock(&self.missing).clone();
+        let means = "a VM on Ceph may not start after a failover or a crash";
+        Vec::from_iter(
+            missing.map(|(seen, remedy)| Finding::wrong(Check::Other, seen, means, remedy).about(self.topic())),
+        )
     }
 }

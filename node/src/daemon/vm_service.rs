@@ -24,7 +24,7 @@ use crate::{
     cluster::{
         https_ca::NewCas,
         join_handler::JoinTokenEncoder,
-        pool_monitor::{PoolMonitor, PublishPools},
+        pool_monitor::{FenceProbe, PoolMonitor, PublishPools},
         proposer::NodeProposer,
     },
     config::Config,
@@ -108,6 +108,7 @@ pub struct VmService {
 pub struct Started {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) notes: Arc<Notes>,
+    pub(super) jobs: Arc<Jobs>,
     pub(super) probes: Vec<Arc<dyn Probe>>,
 }
 
@@ -274,7 +275,7 @@ impl VmService {
             Box::pin(monitor.clone().run(periodic.clone())),
             Box::pin(jobs.clone().maintain(me, periodic.clone())),
             Box::pin(self.backups.attach(node, periodic.clone())),
-            Box::pin(notes.clone().maintain(jobs, periodic.clone())),
+            Box::pin(notes.clone().maintain(jobs.clone(), periodic.clone())),
             Box::pin(self.disks.clone().maintain(periodic.clone())),
             Box::pin(migrator.maintain(periodic.clone())),
         ];
@@ -284,8 +285,9 @@ impl VmService {
             monitor,
             Arc::new(self.backups.clone()),
             Arc::new(notes.clone()),
+            Arc::new(FenceProbe { jobs: jobs.clone(), missing: Arc::default() }),
             Arc::new(DomainsProbe(self.storage.clone())),
         ];
-        Ok(Started { reconciler, notes, probes })
+        Ok(Started { reconciler, notes, jobs, probes })
     }
 }

@@ -43,7 +43,7 @@ use waifud_web::ports::{DiskSpace, Doctor, HostReadings};
 pub(crate) use probes::Probe;
 
 /// Time limit of a check. Whatever works answers within milliseconds, and the user waits for the slowest check.
-const WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const WITHIN: Duration = Duration::from_secs(2);
 /// Maximum size of the name server's answer to a query without records: a header and the question.
 const ANSWER_MAX: usize = 512;
 

@@ -51,6 +51,11 @@ impl Jobs {
                 return Ok(());
             }
         }
+        if self.pools.block_again(vm).await? {
+            let event = "its former guest was missing on Ceph's blocklist, and is blocked again. If that guest still ran, it may have \
+                         written to the disks, so check their file systems";
+            self.report(vm.id, event.to_owned());
+        }
         let found = self.pools.danger(vm.id, &self.hypervisor.open_files(vm.id).await?).await?;
         let is_busy =
             self.passages.of(vm.id).is_some() || self.tasks.is_running(|task| task.object == Object::Vm(vm.id));

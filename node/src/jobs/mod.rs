@@ -28,6 +28,7 @@ mod queue;
 mod reading;
 mod release;
 mod removal;
+mod replaced;
 mod requests;
 mod retention;
 mod snapshots;
@@ -70,7 +71,7 @@ use waifud_model::{
     storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
     vm::{Phase, Vm},
 };
-use waifud_storage::volumes::{CHAIN_MAX, Pools, VolumeError};
+use waifud_storage::volumes::{CHAIN_MAX, Departure, Pools, VolumeError};
 use waifud_tasks::{Cancelled, Kind, Object, Task, Tasks};
 
 type Result<T> = std::result::Result<T, JobError>;
@@ -207,6 +208,18 @@ impl Jobs {
     /// Why the last round for the replica of a VM has failed.
     pub(crate) fn replica_problem(&self, vm: VmId) -> Option<String> {
         self.queue(vm).state().replica_problem.clone()
+    }
+
+    /// The copies that moves have left here, and that expire by themselves.
+    pub(crate) async fn expendable_copies(&self) -> Result<Vec<Departure>> {
+        let mut all = self.pools.departures().await?;
+        all.retain(|copy| !copy.has_snapshots && self.passages.of(copy.vm).is_none_or(|passage| passage.id != copy.id));
+        Ok(all)
+    }
+
+    /// Whether a VM has a move that this node has not given up.
+    pub(crate) fn is_moving(&self, vm: &Vm) -> bool {
+        vm.moves.current.as_ref().is_some_and(|current| self.queue(vm.id).state().given_up != Some(current.id))
     }
 
     /// Makes this node's state survive a power cut, before something is done that only that state justifies.

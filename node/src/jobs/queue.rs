@@ -94,6 +94,8 @@ pub(super) struct State {
     pub(super) generation: Option<Generation>,
     /// The move to another node that reconcile has seen last. It starts no guest during that.
     pub(super) migration: Option<TaskId>,
+    /// A move whose guest stays here, although the cluster could not record that yet.
+    pub(super) given_up: Option<TaskId>,
     pub(super) is_paused_for_room: bool,
     pub(super) needs_upkeep: bool,
     /// There is no upkeep before this time, unless the VM is changed.

@@ -154,7 +154,13 @@ impl Jobs {
     async fn switch(&self, vm: VmId, snapshot: &mut Snapshot) -> Result<()> {
         let mut prepared = self.pools.prepare_snapshot(vm, snapshot.disks.clone()).await?;
         // This is the last point before the guest itself is sent.
-        if snapshot.live && snapshot.is_point() && self.passages.of(vm).is_some_and(|passage| passage.is_live) {
+        if snapshot.live
+            && snapshot.is_point()
+            && self
+                .passages
+                .of(vm)
+                .is_some_and(|passage| passage.is_live && Some(passage.id) != self.queue(vm).state().given_up)
+        {
             self.pools.add_covers(&mut prepared).await?;
         }
         snapshot.disks = prepared.disks.clone();

@@ -89,10 +89,8 @@ impl Overrides {
     /// Reads the overrides in `path`; `storage` says how to write them. A file that exists but cannot be read is an error:
     /// commands that users gave must not be lost silently.
     pub fn open(path: PathBuf, storage: Storage) -> Result<Arc<Self>, OverridesError> {
-        let kept = files::read(&path).and_then(|text| match text {
-            Some(text) => serde_json::from_slice(&text).map_err(io::Error::other),
-            None => Ok(BTreeMap::new()),
-        });
+        let remedy = "delete it, and repeat any start or stop that you gave this node while it had no quorum";
+        let kept = files::read_json(&path, remedy).map(Option::unwrap_or_default);
         let kept = kept.map_err(|source| OverridesError { path: path.clone(), source })?;
         let (kept, writing) = (Mutex::new(kept), tokio::sync::Mutex::default());
         Ok(Arc::new(Self { path, storage, kept, writing, changed: watch::Sender::new(0) }))

@@ -13,7 +13,7 @@ const RESERVE_SHARE: u64 = 20;
 /// It is at most a fifth, because a small file system would otherwise have no room for anything.
 const RESERVE_MOST_SHARE: u64 = 5;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Room {
     pub free: ByteSize,
     pub all: ByteSize,

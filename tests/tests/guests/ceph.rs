@@ -3,6 +3,7 @@
 mod copies;
 mod failover;
 mod firmware;
+mod refusals;
 
 use super::{
     cells::{expect, snapshots, write},

@@ -45,3 +45,4 @@ mod tools;
 mod upgrade;
 mod verbs;
 mod windows;
+mod without_libvirt;

@@ -45,6 +45,7 @@ async fn disturbed_move_ends_or_is_undone() -> Result<()> {
     write(&cluster, &web, 0, 'a')?;
     let talk = Talk::begin(&cluster, &tiny(&cluster, "client", "n1", &[]).await?, &web)?;
     guest_waits_for_the_quorum(&mut cluster, &talk).await?;
+    fails_without_a_quorum(&mut cluster, &talk).await?;
     last_answer_is_lost(&mut cluster, &talk).await?;
     let daemons = ["source", "target", "source, after a cancel", "target, after a cancel"];
     for fault in daemons.into_iter().chain(["cancel", "source's libvirt", "target's libvirt", "link", "target's power"])
@@ -134,16 +135,27 @@ async fn last_answer_is_lost(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
     talk.goes_on(cluster, "web").await.map(drop)
 }
 
+async fn fails_without_a_quorum(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
+    let (from, to) = begin(cluster, "--rate 2M").await?;
+    [1, 2, to].into_iter().try_for_each(|node| cluster.daemon(node).kill9())?;
+    wait("a snapshot", async || ctl(cluster, from, &["snapshot", "create", "web", "meanwhile"]).ok()).await?;
+    [1, 2, to].into_iter().try_for_each(|node| cluster.start_daemon(node))?;
+    assert_eq!(end(cluster, VmState::Running).await?, from);
+    ctl(cluster, 1, &["snapshot", "delete", "web", "meanwhile", "--yes"])?;
+    talk.goes_on(cluster, "web").await.map(drop)
+}
+
 async fn target_is_full(cluster: &Cluster, talk: &Talk) -> Result<()> {
     let web = Guest::named(cluster, "web")?;
     let on_target = |script| cluster.host(7 - web.owner).exec("sh", ["-ec", &format!("cd /var/lib/waifud; {script}")]);
     on_target("cp -a volumes copy; mount -t tmpfs -o size=20G small volumes; cp -a copy/. volumes")?;
     begin(cluster, "--rate 2M").await?;
-    on_target("mount -o remount,size=$(($(df --output=used -k volumes | tail -1) + 4096))k volumes")?;
-    // Only now, because QEMU copies up to 16 MiB at once at any rate. Older data could all have arrived by this time.
-    run(cluster, &web, "dd if=/dev/urandom of=/dev/vdb bs=1M seek=500 count=12 conv=fsync")?;
+    // The guest's data would fit, but only into the reserve.
+    on_target("fallocate -l 600M volumes/filler; mount -o remount,size=700M volumes")?;
     assert_eq!(end(cluster, VmState::Running).await?, web.owner);
-    on_target("mount -o remount,size=20G volumes")?;
+    let history = ctl(cluster, 1, &["history", "web", "-o", "json"])?;
+    assert!(history.contains("keeps a reserve"), "{history}");
+    on_target("rm volumes/filler; mount -o remount,size=20G volumes")?;
     let dry_run = ["migrate", "web", "--dry-run", "--to", &format!("n{}", 7 - web.owner)];
     wait("room on the target", async || ctl(cluster, 1, &dry_run).ok()).await?;
     talk.goes_on(cluster, "web").await.map(drop)

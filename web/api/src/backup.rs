@@ -79,6 +79,19 @@ impl Backup {
         self.vm.as_ref().is_some_and(|name| name.as_str() == vm) || self.vm_id.is_some_and(|id| id.to_string() == vm)
     }
 
+    /// For a backup that was chosen automatically: a warning if a newer one among those of its VM was passed over.
+    pub fn passed_over<'a>(&self, all: impl Iterator<Item = &'a Self>) -> Option<String> {
+        let is_doubtful = |other: &&Self| !other.deleting && (other.foreign || other.damage.is_some());
+        let newer = all.filter(is_doubtful).filter(|other| other.created_at > self.created_at);
+        let newest = newer.max_by_key(|other| (other.damage.is_none(), other.created_at))?;
+        let why = if newest.damage.is_some() {
+            "it is marked as damaged"
+        } else {
+            "another cluster made it, or this one before an older state was put back"
+        };
+        Some(format!("backup {} is newer, but {why}; to use it, name it by that id", newest.short_id()))
+    }
+
     /// The beginning of the id, as restic shows it.
     pub fn short_id(&self) -> String {
         waifud_model::backup::short_id(self.id)
@@ -106,6 +119,9 @@ pub struct BackupStatus {
     /// The newest backup that is not damaged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest: Option<Backup>,
+    /// A warning if a foreign or damaged backup is newer than that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passed_over: Option<String>,
     /// When one of its backups was last verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,

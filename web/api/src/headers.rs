@@ -47,6 +47,9 @@ pub const UNCHECKED: &str = "waifu-unchecked";
 /// with [`Stale`](crate::problem::ProblemCode::Stale).
 pub const VM_ID: &str = "waifu-vm-id";
 
+/// Response to a dry run that places a VM. The next dry run counts that VM if it has this header with the same value.
+pub const PLANNED: &str = "waifu-planned";
+
 /// Upload of an image: the name of its file, which may show the system in it.
 pub const FILE_NAME: &str = "waifu-file-name";
 

@@ -58,6 +58,9 @@ pub struct MigrationPlan {
     pub snapshots: u32,
     /// What stays on the source until it is deleted, as text for people.
     pub left_behind: Vec<String>,
+    /// The copies from earlier moves that the target erases to make room, as text for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erases: Vec<String>,
     /// Every reason why it is impossible. Empty if there is a target.
     pub obstacles: Vec<Obstacle>,
     /// The id of the move and of its task, if it has begun.

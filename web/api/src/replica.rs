@@ -86,4 +86,8 @@ pub struct FailoverPlan {
     /// Whether a guest still has those disks open, or had within the last half minute.
     #[serde(default)]
     pub still_runs: bool,
+    /// Only in a dry run: why the move is impossible, if its node answers and `force` is not given. Otherwise, what may
+    /// keep its guest from starting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub obstacles: Vec<crate::migration::Obstacle>,
 }

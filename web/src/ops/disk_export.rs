@@ -34,7 +34,7 @@ use waifud_tasks::{Kind, Object};
 
 /// Needs no quorum. Without one, only the node's log and its tasks show who has read the disk.
 pub(crate) async fn of_vm(app: &App, caller: &Caller, vm: &Vm, query: &ExportQuery) -> Result<(u64, Upload), Failure> {
-    if vm.moves.current.is_some() {
+    if app.storage.is_moving(vm) {
         return Err(about(vm, Reject::Migrating(vm.id)));
     }
     let mut what = format!("disk {}", query.disk.as_ref().map_or("root", |name| name.as_str()));

@@ -147,7 +147,7 @@ impl Driver {
         // Only the hypervisor knows all that prevents a live move.
         query.restart = query.restart_if_needed && tries.failures + 1 == TRIES;
         let author = Author::node(app);
-        let why = match migration::plan(app, &author, vm, &query).await {
+        let why = match migration::plan(app, &author, vm, &query, &mut Default::default()).await {
             Ok((_, Some(wanted))) => {
                 tries.blocked_since = None;
                 tries.last = Some((Instant::now(), Some(migration::begin(app, &author, vm, wanted).await?.value)));

@@ -2,6 +2,7 @@
 //! whether it reaches Ceph.
 
 use super::{
+    candidates::unhealthy_pool,
     place,
     propose::{self, Author, Done},
     snapshots::failure_of,
@@ -10,20 +11,38 @@ use super::{
 };
 use crate::{
     app::App,
+    caller::Caller,
     problem::Failure,
-    request::{conditional::IfMatch, vm_ref::VmRef},
+    request::{
+        conditional::IfMatch,
+        forward::{ANSWER_MAX, HOPS},
+        planned::Planned,
+        vm_ref::VmRef,
+    },
 };
+use axum::body::{Body, to_bytes};
 use std::time::Duration;
 use waifud_api::{
-    problem::ProblemCode,
+    migration::{MigrationPlan, Obstacle},
+    paths,
+    problem::{Problem, ProblemCode},
     replica::{FailoverPlan, FailoverQuery},
 };
 use waifud_model::{
-    command::Command, failover::FailoverPolicy, level, migration::MigrationCommand, name::NodeName, replica::Point,
-    storage::DiskSet, vm::Vm,
+    command::Command,
+    failover::{FailoverPolicy, FenceRights},
+    level,
+    migration::MigrationCommand,
+    name::NodeName,
+    placement::NO_LIBVIRT,
+    replica::Point,
+    storage::DiskSet,
+    vm::Vm,
 };
 
 const STARTS_WITHIN: Duration = Duration::from_secs(3);
+/// Longer than the owner waits for the target of a move.
+const PLANS_WITHIN: Duration = Duration::from_mins(1);
 
 fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
     Failure::Conflict { code, detail, remedy }
@@ -35,6 +54,7 @@ pub(crate) async fn find(
     author: &Author,
     (name, wanted): (VmRef, Option<NodeName>),
     IfMatch(expect): IfMatch,
+    planned: &Planned,
 ) -> Result<(Vm, NodeName, NodeName), Failure> {
     let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
@@ -46,7 +66,7 @@ pub(crate) async fn find(
                 format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
             return Err(conflict(ProblemCode::Invalid, detail, remedy));
         }
-        let to = takeover::choose(app, &vm, wanted).await?.name;
+        let to = takeover::choose(app, &vm, wanted, planned).await?.name;
         return Ok((vm, from, to));
     };
     if wanted.is_some_and(|wanted| wanted != to) {
@@ -65,7 +85,18 @@ pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<Fai
     let (owner_answers, at, silent_since, undone, still_runs) = Default::default();
     let plan = |vm: Vm| {
         let on_ceph = vm.moves.replica.is_none();
-        FailoverPlan { vm: vm.name, from, to: to.name, owner_answers, at, silent_since, undone, on_ceph, still_runs }
+        FailoverPlan {
+            vm: vm.name,
+            from,
+            to: to.name,
+            owner_answers,
+            at,
+            silent_since,
+            undone,
+            on_ceph,
+            still_runs,
+            obstacles: Vec::new(),
+        }
     };
     Ok(Some(done.map(plan)))
 }
@@ -94,6 +125,7 @@ pub(crate) async fn run(
         undone: point.map(|point| undone(vm, point)).unwrap_or_default(),
         on_ceph: vm.moves.replica.is_none(),
         still_runs: false,
+        obstacles: Vec::new(),
     };
     let move_instead = || {
         let detail = format!("{from} answers, so {name} can move without losing a write");
@@ -105,6 +137,7 @@ pub(crate) async fn run(
         if query.force || !owner_answers {
             takeover::check_whole(vm, &sighting)?;
         }
+        takeover::check_fence(app, &vm.spec, FenceRights::Block).await?;
         let plan = FailoverPlan { still_runs: !sighting.watchers.is_empty(), ..plan(None) };
         return match (query.dry_run, query.force) {
             (true, _) => Ok(Done::unchanged(&app.consensus, plan)),
@@ -114,7 +147,7 @@ pub(crate) async fn run(
         };
     }
     let point = app.storage.replica_point(vm, false).await.map_err(failure_of(vm))?;
-    if query.dry_run && (owner_answers || point.is_some()) {
+    if query.dry_run && ((owner_answers && !query.force) || point.is_some()) {
         return Ok(Done::unchanged(&app.consensus, plan(point.as_ref())));
     }
     if owner_answers && !query.force {
@@ -129,6 +162,25 @@ pub(crate) async fn run(
     let plan = plan(Some(&point));
     let command = MigrationCommand::FailOver { vm: id, point: Box::new(point), expect: vm.generation };
     Ok(propose::expect(author.propose(&app.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| plan))
+}
+
+/// See [`FailoverPlan::obstacles`].
+pub(crate) async fn obstacles(app: &App, caller: &Caller, vm: &Vm, is_move: bool) -> Vec<Obstacle> {
+    let doctor = |why| Obstacle { why, remedy: "waifuctl doctor".to_owned() };
+    if !is_move {
+        let libvirt = app.observer.is_libvirt_down(app.node).then(|| NO_LIBVIRT.to_owned());
+        let pool = unhealthy_pool(&app.observer.pools(app.node), vm.spec.disks().map(|(pool, _)| pool));
+        return libvirt.into_iter().chain(pool).map(|why| doctor(format!("{} {why}", app.name))).collect();
+    }
+    let ask = async {
+        let path = format!("{}?to={}&restart=true&dry_run=true", paths::vm(paths::VM_MIGRATE, &vm.name), app.name);
+        let request = http::Request::post(path).header(HOPS, "1").body(Body::empty()).ok()?;
+        let body = to_bytes(app.forward(vm.node, caller, request).await.ok()?.into_body(), ANSWER_MAX).await.ok()?;
+        let refusal = |_| serde_json::from_slice(&body).map(|problem: Problem| vec![doctor(problem.detail)]);
+        serde_json::from_slice(&body).map(|plan: MigrationPlan| plan.obstacles).or_else(refusal).ok()
+    };
+    let answer = tokio::time::timeout(PLANS_WITHIN, ask).await.ok().flatten();
+    answer.unwrap_or_else(|| vec![doctor("its node could not plan the move".to_owned())])
 }
 
 /// What differs between the disks of a record and those of a point.

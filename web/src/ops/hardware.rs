@@ -2,7 +2,7 @@
 //!
 //! The proposing node checks this and not `apply`, because some of it is derived from names by rules that may change.
 
-use super::place;
+use super::candidates;
 use crate::{app::App, ports::StorageError, problem::Failure};
 use waifud_model::{
     change::VmChange,
@@ -55,7 +55,7 @@ pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Resul
     let added = change.disks.iter().filter(|(name, size)| size.is_some() && has.disk(name).is_none());
     let added = added.map(|(name, _)| change.disk_pools.get(name).unwrap_or(root));
     let moved = change.disk_pools.iter().filter(|(name, pool)| has.pool_of(name) != *pool).map(|(_, pool)| pool);
-    if let Some(why) = place::unhealthy_pool(
+    if let Some(why) = candidates::unhealthy_pool(
         &app.observer.pools(vm.node),
         added.chain(moved).chain((*root != has.pool).then_some(root)),
     ) {

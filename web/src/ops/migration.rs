@@ -1,7 +1,8 @@
 //! Plans, begins and cancels the move of a VM. Planning runs on the VM's node, which asks the possible targets.
 
 use super::{
-    place::{self, ClusterNodes},
+    candidates::{self, Need},
+    place,
     propose::{self, Author, Done},
     snapshots::failure_of,
     vm_change::{about, find, shown, vm_of},
@@ -10,7 +11,7 @@ use crate::{
     app::App,
     ports::{Survey, draw},
     problem::{Failure, refusal::for_migration},
-    request::{conditional::IfMatch, vm_ref::VmRef},
+    request::{conditional::IfMatch, planned::Planned, vm_ref::VmRef},
     view,
 };
 use waifud_api::{
@@ -23,11 +24,10 @@ use waifud_model::{
     ids::TaskId,
     level,
     migration::{Migration, MigrationCommand, MigrationPhase, Mode},
-    name::NodeName,
-    placement::{self, Candidate, Request},
+    placement::{self, Candidate, NO_LIBVIRT, Request},
     reject::Reject,
     size::ByteSize,
-    vm::{Desired, Vm, VmSpec},
+    vm::{Desired, Vm},
 };
 
 /// libvirt counts the rate in whole MiB per second.
@@ -37,7 +37,7 @@ const RATE_MIN: ByteSize = ByteSize::mib(1);
 const OVERHEAD_S: u64 = 3;
 
 /// A plan, and the move that it describes unless it has obstacles.
-pub(super) type Planned = (MigrationPlan, Option<Migration>);
+type Proposal = (MigrationPlan, Option<Migration>);
 
 pub(crate) async fn run(
     app: &App,
@@ -45,6 +45,7 @@ pub(crate) async fn run(
     vm: &Vm,
     query: &MigrateQuery,
     IfMatch(expect): IfMatch,
+    planned: &mut Planned,
 ) -> Result<Done<MigrationPlan>, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
         let Done { index, replayed, value: was } = propose::expect(committed, vm_of)?;
@@ -56,7 +57,7 @@ pub(crate) async fn run(
 
     let id = vm.id;
     propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
-    let (plan, migration) = plan(app, author, vm, query).await?;
+    let (plan, migration) = plan(app, author, vm, query, planned).await?;
     match migration {
         _ if query.dry_run => Ok(Done::unchanged(&app.consensus, plan)),
         Some(migration) => begin(app, author, vm, migration)
@@ -90,52 +91,42 @@ pub(super) async fn begin(app: &App, author: &Author, vm: &Vm, migration: Migrat
     Ok(propose::expect(author.propose(&app.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| id))
 }
 
-/// What a VM with this specification asks of another node, and the nodes to choose from: all but its own, or only `to`.
-pub(super) async fn other_nodes(
-    app: &App,
-    vm: &Vm,
-    spec: &VmSpec,
-    to: Option<NodeName>,
-    is_to_run: bool,
-) -> Result<(Request, Vec<Candidate>), Failure> {
-    let nodes = app.consensus.read(ClusterNodes::read).await?;
-    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
-    nodes.fit_to(app, &mut candidates, spec, Some(vm.id)).await?;
-    place::count_at_level(&mut candidates, level::THIRD, is_to_run);
-    let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
-    candidates.retain(|candidate| candidate.id != vm.node && to.as_ref().is_none_or(|to| *to == candidate.name));
-    Ok((Request { arch, pin: to, ..Request::of(spec) }, candidates))
-}
-
 /// Tries the nodes in the order that placement prefers, until one has no obstacles.
-pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Planned, Failure> {
+pub(super) async fn plan(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    query: &MigrateQuery,
+    planned: &mut Planned,
+) -> Result<Proposal, Failure> {
     let mut migration = wanted(app, author, vm, query).await?;
     let spec = migration.applied(&vm.spec);
-    let (request, mut candidates) =
-        other_nodes(app, vm, &spec, query.to.clone(), vm.desired != Desired::Stopped).await?;
-    let replica = candidates.iter_mut().find(|candidate| vm.has_replica_on(candidate.id));
-    let mut first = replica.map(|candidate| {
-        // What it holds for the replica is for this VM.
-        let (reserved, held) = (&mut candidate.reserved, vm.allocation());
-        reserved.memory = reserved.memory.saturating_sub(held.memory + placement::QEMU_MEMORY);
-        reserved.disk = reserved.disk.saturating_sub(held.disk);
-        (candidate.clone(), "it has the replica".to_owned())
-    });
-    first.take_if(|_| query.to.is_none() && (query.pool.is_some() || query.without_snapshots));
-    candidates.retain(|candidate| !vm.has_replica_on(candidate.id));
-    let (mut obstacles, mut by_restart) = (Vec::new(), None);
+    let need = Need { asks_for_room: true, ..Need::of(vm, planned) };
+    let (request, mut candidates) = candidates::others(app, vm, &spec, query.to.clone(), need).await?;
+    if query.to.is_none() && (query.pool.is_some() || query.without_snapshots) {
+        candidates.retain(|candidate| !vm.has_replica_on(candidate.id));
+    }
+    let mut obstacles = Vec::new();
+    let mut chosen = None;
     let mut failed = MigrationPlan { to: None, ..described(app, vm, &migration, String::new(), &Survey::default()) };
-    while let Some((candidate, reason)) = first.take().or_else(|| next_candidate(&request, &mut candidates)) {
+    while let Some((candidate, reason)) = next_candidate(vm, &request, &mut candidates) {
         let (name, id) = (&candidate.name, vm.id);
         let rejections = placement::obstacles(&request, &candidate);
         let mut found: Vec<_> =
             rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
         (migration.to, migration.to_name) = (candidate.id, name.clone());
         let unaware = place::unaware_sharer(app, vm, candidate.id).await?;
-        let can_answer = candidate.alive && !candidate.capacity.is_witness() && unaware.is_none();
+        let lacks_libvirt = candidate.alive && !candidate.has_libvirt;
+        found.extend(lacks_libvirt.then(|| (format!("{name} {NO_LIBVIRT}"), format!("start libvirt on {name}"))));
+        let can_answer = candidate.alive && !lacks_libvirt && !candidate.capacity.is_witness() && unaware.is_none();
         found.extend(unaware);
         if can_answer && candidate.misfit.is_none() && (found.is_empty() || query.to.is_some()) {
-            let survey = app.storage.survey(vm, &migration, query.dry_run).await.map_err(failure_of(vm))?;
+            let earlier = planned.written(candidate.id);
+            let mut survey =
+                app.storage.survey(vm, &migration, query.dry_run, &earlier).await.map_err(failure_of(vm))?;
+            if !author.scope.is_whole() && !survey.erases.is_empty() {
+                survey.erases = vec!["old copies of VMs".to_owned()];
+            }
             let live = if survey.is_on && !query.restart { live_obstacles(app, vm, &survey) } else { Vec::new() };
             migration.mode = match (survey.is_on, query.restart || (query.restart_if_needed && !live.is_empty())) {
                 (false, _) => Mode::Stopped,
@@ -148,10 +139,13 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
                 let tried = migration.clone();
                 propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_migrate(id, &tried))
                     .await?;
-                if live.is_empty() {
-                    return Ok((plan, Some(migration)));
+                if live.is_empty() || (query.restart_if_needed && chosen.is_none()) {
+                    chosen = Some((plan.clone(), migration.clone(), survey.needed));
                 }
-                by_restart = by_restart.or(query.restart_if_needed.then(|| (plan.clone(), Some(migration.clone()))));
+                // Otherwise another node may take it without a restart.
+                if live.is_empty() {
+                    break;
+                }
             }
             found.extend(live.into_iter().filter(|_| migration.mode == Mode::Live));
             failed = MigrationPlan { to: None, reason: String::new(), ..plan };
@@ -164,11 +158,16 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
                 .collect::<Vec<_>>(),
         );
     }
+    if let Some((plan, migration, needed)) = chosen {
+        planned.migrate(vm, migration.to, &spec);
+        planned.write(migration.to, &needed);
+        return Ok((plan, Some(migration)));
+    }
     if obstacles.is_empty() {
         let remedy = "let another machine join: waifuctl cluster token create".to_owned();
         obstacles.push(Obstacle { why: "the cluster has no other node".to_owned(), remedy });
     }
-    Ok(by_restart.unwrap_or((MigrationPlan { obstacles, ..failed }, None)))
+    Ok((MigrationPlan { obstacles, ..failed }, None))
 }
 
 /// The move without its target, or why the request makes no sense.
@@ -199,9 +198,16 @@ async fn wanted(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Re
 }
 
 /// Takes the best node from the list, with the reason for it. Those that placement rejects come last.
-fn next_candidate(request: &Request, candidates: &mut Vec<Candidate>) -> Option<(Candidate, String)> {
+fn next_candidate(vm: &Vm, request: &Request, candidates: &mut Vec<Candidate>) -> Option<(Candidate, String)> {
     let best = placement::place(request, candidates).ok();
     let at = candidates.iter().position(|candidate| best.as_ref().is_none_or(|best| best.node == candidate.id))?;
+    // The replica only makes the move faster, so keeping a group apart comes first.
+    let is_as_good = |other: &Candidate| {
+        other.group_count <= candidates[at].group_count && placement::obstacles(request, other).is_empty()
+    };
+    if let Some(at) = candidates.iter().position(|other| vm.has_replica_on(other.id) && is_as_good(other)) {
+        return Some((candidates.remove(at), "it has the replica".to_owned()));
+    }
     let reason = best.map(|best| best.reason.replace("the only node", "the only other node"));
     Some((candidates.remove(at), reason.unwrap_or_default()))
 }
@@ -244,6 +250,7 @@ fn described(app: &App, vm: &Vm, migration: &Migration, reason: String, survey: 
         snapshots: if survey.leaves_snapshots { 0 } else { survey.snapshots },
         left_behind,
         obstacles: Vec::new(),
+        erases: survey.erases.clone(),
         task: None,
     }
 }

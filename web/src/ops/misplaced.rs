@@ -1,6 +1,6 @@
 //! The doctor's findings about VMs of this node that are not where their settings want them. Nothing moves them by itself.
 
-use super::place::{self, ClusterNodes};
+use super::candidates::{self, Need};
 use crate::{
     app::App,
     problem::{Failure, refusal::label_node},
@@ -11,13 +11,12 @@ use waifud_common::causes::chain;
 use waifud_consensus::state::VmBrief;
 use waifud_model::{
     labels::Label,
-    level,
     name::NodeName,
     node::Node,
-    placement::{self, Request},
+    placement,
     scope::Scope,
     settings::is_blank,
-    vm::{Desired, Phase, Vm},
+    vm::{Phase, Vm},
 };
 
 pub(crate) async fn findings(app: &App, here: &Node, scope: &Scope) -> Vec<Finding> {
@@ -30,7 +29,7 @@ pub(crate) async fn findings(app: &App, here: &Node, scope: &Scope) -> Vec<Findi
 }
 
 async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
-    let (all, nodes) = app.consensus.read(|view| Ok((view.vms_brief()?, ClusterNodes::read(view)?))).await?;
+    let all = app.consensus.read(|view| view.vms_brief()).await?;
     let vms = all.into_iter().map(|VmBrief { vm, .. }| vm);
     let vms: Vec<Vm> = vms.filter(|vm| vm.node == here.id && vm.phase == Phase::Live).collect();
     let mut found: Vec<_> = vms
@@ -57,7 +56,7 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
         let members = vms.iter().filter(|vm| placement::is_in_group(&vm.spec.labels, &group));
         let members: Vec<_> = members.map(|vm| vm.name.as_str()).collect();
         for vm in spread.iter().filter(|_| members.len() > 1) {
-            if let Some(node) = better_node(app, &nodes, here, vm, members.len() - 1).await? {
+            if let Some(node) = better_node(app, vm, members.len() - 1).await? {
                 let (name, members) = (&vm.name, members.join(", "));
                 let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
                 found.push(Finding::warning(
@@ -80,18 +79,11 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
 }
 
 /// A node that could take the VM, and has fewer VMs of its group than the `others` here.
-async fn better_node(
-    app: &App,
-    nodes: &ClusterNodes,
-    here: &Node,
-    vm: &Vm,
-    others: usize,
-) -> Result<Option<NodeName>, Failure> {
-    let mut candidates = nodes.candidates(app.node, &app.observed(), vm.spec.image.version);
-    nodes.fit_to(app, &mut candidates, &vm.spec, None).await?;
-    place::count_at_level(&mut candidates, level::THIRD, vm.desired != Desired::Stopped);
+async fn better_node(app: &App, vm: &Vm, others: usize) -> Result<Option<NodeName>, Failure> {
+    let (request, mut candidates) =
+        candidates::others(app, vm, &vm.spec, None, Need::of(vm, &Default::default())).await?;
     candidates.retain(|candidate| usize::try_from(candidate.group_count).is_ok_and(|count| count < others));
-    let request = Request { arch: Some(here.capacity.arch), ..Request::of(&vm.spec) };
+
     Ok(placement::place(&request, &candidates).ok().map(|decision| decision.name))
 }
 

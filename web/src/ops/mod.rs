@@ -9,6 +9,7 @@ pub(crate) mod agent;
 pub(crate) mod alerts;
 pub(crate) mod answer;
 pub(crate) mod backup;
+mod candidates;
 pub(crate) mod cloud_init_set;
 pub(crate) mod console_open;
 pub(crate) mod disk_attach;

@@ -81,8 +81,8 @@ impl OwnerRequest {
         F: Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
     {
         let is_change = !self.method.is_safe();
-        let unless_moving = |app, vm: Vm| {
-            let work = if is_change && vm.moves.current.is_some() {
+        let unless_moving = |app: App, vm: Vm| {
+            let work = if is_change && app.storage.is_moving(&vm) {
                 Err(about(&vm, Reject::Migrating(vm.id)))
             } else {
                 Ok(work(app, vm))

@@ -1,7 +1,7 @@
 //! Gives VMs replicas, deletes them, and tells the doctor about them. Any node takes these requests.
 
 use super::{
-    migration::other_nodes,
+    candidates::{self, Need},
     place::unaware_sharer,
     propose::{self, Author, Done},
     vm_change::{find, shown, vm_of},
@@ -10,7 +10,7 @@ use crate::{
     app::App,
     ports::draw,
     problem::{Failure, refusal::for_migration},
-    request::{conditional::IfMatch, vm_ref::VmRef},
+    request::{conditional::IfMatch, planned::Planned, vm_ref::VmRef},
     view,
 };
 use waifud_api::{
@@ -37,6 +37,7 @@ pub(crate) async fn set(
     name: VmRef,
     query: Option<ReplicateQuery>,
     IfMatch(expect): IfMatch,
+    planned: &mut Planned,
 ) -> Result<Done<wire::Vm>, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
         return shown(app, propose::expect(committed, vm_of)?).await;
@@ -45,7 +46,7 @@ pub(crate) async fn set(
     let id = vm.id;
     propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
     let replica = match &query {
-        Some(query) => Some(wanted(app, &vm, query).await?),
+        Some(query) => Some(wanted(app, &vm, query, planned).await?),
         None => None,
     };
     if let Some(Replica { node, .. }) = replica.as_ref().or(vm.moves.replica.as_ref())
@@ -63,13 +64,14 @@ pub(crate) async fn set(
     shown(app, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
 }
 
-async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery) -> Result<Replica, Failure> {
+async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planned) -> Result<Replica, Failure> {
     let old = vm.moves.replica.clone().filter(|old| query.to.as_ref().is_none_or(|to| *to == old.name));
     let old = match old {
         Some(old) => old,
         None if query.compare && vm.moves.replica.is_none() => return Err(lacks_replica(vm)),
         None => {
-            let (node, name) = choose(app, vm, query.to.clone()).await?;
+            let (node, name) = choose(app, vm, query.to.clone(), planned).await?;
+            planned.allocate(node, &vm.spec, 1);
             let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
             Replica { id, node, name, every: DEFAULT_EVERY, comparisons: 0 }
         }
@@ -84,7 +86,7 @@ fn lacks_replica(Vm { name, .. }: &Vm) -> Failure {
 }
 
 /// The node for a new replica, by the rules of placement.
-async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<(NodeId, NodeName), Failure> {
+async fn choose(app: &App, vm: &Vm, to: Option<NodeName>, planned: &Planned) -> Result<(NodeId, NodeName), Failure> {
     if let Some(to) = to.clone() {
         let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?;
         // The state's rule refuses these with its own words.
@@ -92,7 +94,8 @@ async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<(NodeId, Nod
             return Ok((node.id, node.name));
         }
     }
-    let (request, candidates) = other_nodes(app, vm, &vm.spec, to, false).await?;
+    let (request, candidates) =
+        candidates::others(app, vm, &vm.spec, to, Need { starts: false, ..Need::of(vm, planned) }).await?;
     if let Ok(best) = placement::place(&request, &candidates) {
         return Ok((best.node, best.name));
     }
@@ -113,6 +116,19 @@ async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<(NodeId, Nod
     let why = if reasons.is_empty() { alone.0.to_owned() } else { reasons.join("; ") };
     let detail = format!("no node can keep a replica of {}: {why}", vm.name);
     Err(Failure::Conflict { code: ProblemCode::NoNodeFits, detail, remedy })
+}
+
+/// A warning if a failover to its replica would put a VM beside others of its group.
+pub(crate) async fn spread_warning(app: &App, vm: &wire::Vm) -> Result<Option<String>, Failure> {
+    let id = vm.id;
+    let Some(node) = vm.status.replica.as_ref().map(|replica| &replica.node) else { return Ok(None) };
+    let Some(vm) = app.consensus.read(move |view| view.vm(id)).await? else { return Ok(None) };
+    let Some(group) = placement::group(&vm.spec) else { return Ok(None) };
+    let (_, found) =
+        candidates::others(app, &vm, &vm.spec, Some(node.clone()), Need::of(&vm, &Planned::default())).await?;
+    let is_beside = found.iter().any(|candidate| candidate.group_count > 0);
+    Ok(is_beside
+        .then(|| format!("{node} has another VM with the label {group}, which a failover puts {} beside", vm.name)))
 }
 
 /// The doctor's finding about a VM of this node whose replica does not protect it as promised.

@@ -3,7 +3,7 @@
 //! Each node watches the others, and takes the VMs for which placement chooses it. If two choose themselves, the log decides.
 
 use super::{
-    migration::other_nodes,
+    candidates::{self, Need},
     propose::{self, Author, Done},
     snapshots::failure_of,
     vm_change::vm_of,
@@ -12,9 +12,10 @@ use crate::{
     app::App,
     ports::{Observed, Sighting},
     problem::Failure,
+    request::planned::Planned,
     view,
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use waifud_api::{
     doctor::{Check, Finding},
     problem::ProblemCode,
@@ -23,16 +24,15 @@ use waifud_common::mutex::lock;
 use waifud_consensus::Role;
 use waifud_model::{
     command::Command,
-    failover::{FailoverPolicy, NODES_MIN},
+    failover::{FailoverPolicy, FenceRights, NODES_MIN},
     ids::NodeId,
     level,
     migration::{MigrationCommand, TakeOver},
     name::NodeName,
-    placement::{self, Decision, QEMU_MEMORY, Reserved},
+    placement::{self, Decision},
     scope::Scope,
-    size::ByteSize,
     time::Timestamp,
-    vm::{Desired, Phase, Vm},
+    vm::{Desired, Phase, Vm, VmSpec},
 };
 use waifud_tasks::Next;
 
@@ -49,35 +49,16 @@ pub(super) async fn is_on_ceph(app: &App, vm: &Vm) -> Result<bool, Failure> {
 }
 
 /// The node that takes a VM over, by the rules of placement.
-pub(super) async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<Decision, Failure> {
+pub(super) async fn choose(app: &App, vm: &Vm, to: Option<NodeName>, planned: &Planned) -> Result<Decision, Failure> {
     if let Some(to) = to.clone() {
         let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?;
         if node.id == vm.node {
             return Err(Failure::Field { field: "to", why: format!("{} is on {} already", vm.name, node.name) });
         }
     }
-    choose_beside(app, vm, to, &BTreeMap::new()).await
-}
-
-/// The same if some nodes have `more` than the state shows.
-async fn choose_beside(
-    app: &App,
-    vm: &Vm,
-    to: Option<NodeName>,
-    more: &BTreeMap<NodeId, Reserved>,
-) -> Result<Decision, Failure> {
-    let (request, mut candidates) = other_nodes(app, vm, &vm.spec, to, vm.desired != Desired::Stopped).await?;
-    for candidate in &mut candidates {
-        let (reserved, more) = (&mut candidate.reserved, more.get(&candidate.id).copied().unwrap_or_default());
-        (reserved.cpus, reserved.memory) = (reserved.cpus + more.cpus, reserved.memory + more.memory);
-        // The target of its move holds everything for it already.
-        if vm.moves.current.as_ref().is_some_and(|current| current.to == candidate.id) {
-            reserved.cpus = reserved.cpus.saturating_sub(request.cpus.into());
-            reserved.memory = reserved.memory.saturating_sub(request.memory + QEMU_MEMORY);
-        }
-        // A VM on Ceph needs no template, and nodes that differ in what they know of this could each choose the other.
-        candidate.has_template = false;
-    }
+    let (request, mut candidates) = candidates::others(app, vm, &vm.spec, to, Need::of(vm, planned)).await?;
+    // A VM on Ceph needs no template, and nodes that differ in what they know of this could each choose the other.
+    candidates.iter_mut().for_each(|candidate| candidate.has_template = false);
     placement::place(&request, &candidates).map_err(Failure::Refused)
 }
 
@@ -86,6 +67,12 @@ pub(super) async fn check(app: &App, scope: &Scope, vm: &Vm, by: FailoverPolicy)
     let (id, me, unasked) = (vm.id, app.node, (!by.is_manual()).then(|| app.clock.now()));
     propose::dry_run(&app.consensus, scope, level::THIRD, move |view| view.try_take_over(id, me, unasked)).await?;
     app.storage.sight(vm).await.map_err(failure_of(vm))
+}
+
+/// Fails if Ceph denies this node a right that a failover of the VM needs.
+pub(super) async fn check_fence(app: &App, spec: &VmSpec, rights: FenceRights) -> Result<(), Failure> {
+    let Some((why, remedy)) = app.storage.missing_right(spec, rights).await else { return Ok(()) };
+    Err(Failure::Conflict { code: ProblemCode::Invalid, detail: format!("on {}, {why}", app.name), remedy })
 }
 
 /// Fails unless Ceph has all disks of the VM.
@@ -174,7 +161,7 @@ impl Silences {
 
 /// What Ceph says if this node is to take the VM over now; none if that is for another node.
 async fn judge(app: &App, vm: &Vm) -> Result<Option<Sighting>, Failure> {
-    match choose(app, vm, None).await {
+    match choose(app, vm, None, &Planned::default()).await {
         Ok(decision) if decision.node == app.node => {}
         Err(failure) if app.consensus.status().borrow().role == Role::Leader => return Err(failure),
         _ => return Ok(None),
@@ -191,6 +178,7 @@ async fn judge(app: &App, vm: &Vm) -> Result<Option<Sighting>, Failure> {
             remedy: format!("to start it with that record: waifuctl failover {}", vm.name),
         });
     }
+    check_fence(app, &vm.spec, FenceRights::Block).await?;
     Ok(Some(sighting))
 }
 
@@ -252,14 +240,12 @@ pub(super) async fn findings(app: &App, own: &[Vm]) -> Result<Vec<Finding>, Fail
     let mut own: Vec<_> =
         own.iter().filter(|vm| !vm.spec.failover.is_manual() && vm.desired != Desired::Stopped).collect();
     own.sort_by_key(|vm| std::cmp::Reverse(vm.spec.memory_promised()));
-    let (mut more, before) = (BTreeMap::<_, Reserved>::new(), found.len());
+    let mut planned = Planned::default();
+    let before = found.len();
     let means = "if this node is lost, it stays down";
     for vm in &own {
-        match choose_beside(app, vm, None, &more).await {
-            Ok(decision) => {
-                let reserved = more.entry(decision.node).or_default();
-                *reserved = reserved.and(vm.spec.cpus, vm.spec.memory_promised() + QEMU_MEMORY, ByteSize::ZERO);
-            }
+        match choose(app, vm, None, &planned).await {
+            Ok(decision) => planned.migrate(vm, decision.node, &vm.spec),
             Err(failure) => {
                 let seen = format!("{} has no node to fail over to: {}", vm.name, failure.problem().detail);
                 found.push(Finding::warning(

@@ -26,6 +26,7 @@ use waifud_api::{
 use waifud_model::{
     change::{Patch, VmChange},
     command::{Command, Reply},
+    failover::{FenceRights, is_on_ceph},
     hardware::Firmware,
     host::DeviceSource,
     ids::VmId,
@@ -158,7 +159,9 @@ fn keep_replica(app: &App, vm @ Vm { name, .. }: &Vm, node: &NodeName, now: bool
 pub(crate) async fn why_final(app: &App, vm: &wire::Vm) -> Result<Option<String>, Failure> {
     let id = vm.id;
     let Some(vm) = app.consensus.read(move |view| view.vm(id)).await? else { return Ok(None) };
-    let readings = app.observer.pools(vm.node);
+    let Some(owner) = app.consensus.read(move |view| view.node(vm.node)).await? else { return Ok(None) };
+    let mut readings = app.observer.pools(vm.node);
+    readings.retain(|pool, _| !is_on_ceph(&owner.pools, pool));
     let is_full = |pool: &&PoolName| readings.get(*pool).is_some_and(|pool| keeps_no_deleted(pool.free, pool.size));
     Ok(vm.spec.disks().map(|(pool, _)| pool).find(is_full).map(|pool| {
         format!("less than a tenth of pool {pool} is free, so the deletion of {} cannot be undone", vm.name)
@@ -211,6 +214,9 @@ async fn complete(app: &App, change: &mut VmChange, vm: &Vm) -> Result<(), Failu
     windows::complete_change(app, &vm.spec.hardware, change);
     change.time_zone.iter_mut().try_for_each(|zone| windows::spell_zone(app, zone))?;
     hardware::check_change(app, vm, change).await?;
+    if change.failover.is_some_and(|policy| !policy.is_manual()) {
+        super::takeover::check_fence(app, &vm.spec, FenceRights::All).await?;
+    }
     // A guest with a PCI device holds all of its maximum memory.
     if let Some(names) = change.devices.clone().filter(|_| change.memory_max.is_keep()) {
         let (owner, had) = (vm.node, &vm.spec.hardware.devices);

@@ -9,9 +9,10 @@
 //! ```
 
 use super::{
+    candidates::{self, Need},
     documents,
     hardware::{self, least_cpu},
-    place::{self, ClusterNodes},
+    place,
     propose::{self, Author, Done},
     vm_change::{owner_name, vm_of, within, within_limits},
     windows,
@@ -21,7 +22,7 @@ use crate::{
     caller::Caller,
     ports::{Observed, Random, draw},
     problem::Failure,
-    request::{extract::Unchecked, lookup::look_up},
+    request::{extract::Unchecked, lookup::look_up, planned::Planned},
     view,
 };
 use rand::{SeedableRng, rngs::StdRng};
@@ -30,6 +31,7 @@ use waifud_model::{
     change,
     cloud_init::CloudInit,
     command::{Actor, Command, CreateVm},
+    failover::FenceRights,
     hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Firmware, GuestOs, Hardware},
     ids::{Generation, NodeId, VmId},
     level,
@@ -62,7 +64,7 @@ pub(crate) async fn run(
         tries -= 1;
         let observed = app.observed();
         let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
-        let (mut plan, decision) = match decide(app, &author.actor, &observed, &request, &turn).await {
+        let (mut plan, decision) = match decide(app, &author.actor, Planned::default(), &request, &turn).await {
             Ok(decided) => decided,
             Err(failure) => {
                 let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
@@ -109,16 +111,18 @@ pub(crate) async fn preview(
     caller: &Caller,
     request: VmCreate,
     unchecked: Unchecked,
+    planned: &mut Planned,
 ) -> Result<PlacementPreview, Failure> {
     let warnings = check(&caller.scope, &request, unchecked)?;
     let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
-    let (plan, decision) = decide(app, &caller.actor, &app.observed(), &request, &turn).await?;
+    let (plan, decision) = decide(app, &caller.actor, planned.clone(), &request, &turn).await?;
     let ImageRef { template, version } = plan.spec.image.clone();
     let disk = plan.spec.disk;
     let create = create(app, turn.vm, &request, plan.spec, decision.node)?;
     let (id, spec) = (create.id, create.spec.clone());
     let level = settings::level_of(&spec);
     propose::dry_run(&app.consensus, &caller.scope, level, move |view| view.try_create(&create)).await?;
+    planned.create(decision.node, &spec, request.start);
     within_limits(app, caller, id, None, spec).await?;
     Ok(PlacementPreview {
         placement: place::wire(&decision),
@@ -163,34 +167,35 @@ fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -
 async fn decide(
     app: &App,
     actor: &Actor,
-    observed: &Observed,
+    planned: Planned,
     request: &VmCreate,
     turn: &Turn<'_>,
 ) -> Result<(Plan, Decision), Failure> {
     let (selector, cds) = (request.template.clone(), [request.cd.clone(), request.drivers_cd.clone()]);
     let found = look_up(app, move |view| {
-        let nodes = ClusterNodes::read(view)?;
         let [cd, drivers] = cds.each_ref().map(|cd| cd.as_ref().map(|cd| view::resolve_template(view, cd)).transpose());
         let (cd, drivers) = (cd?.transpose(), drivers?.transpose());
         let usual_drivers = windows::DRIVERS.parse().ok().map(|name| view.newest_version(&name)).transpose()?.flatten();
-        Ok(view::resolve_template(view, &selector)?
-            .and_then(|version| Ok((version, [cd?, drivers?, usual_drivers], nodes))))
+        Ok(view::resolve_template(view, &selector)?.and_then(|version| Ok((version, [cd?, drivers?, usual_drivers]))))
     });
-    let (version, cds, nodes) = found.await??;
-    let common = nodes.common_platform();
+    let (version, cds) = found.await??;
     hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(app, request, &version, cds)?;
     let needed = if request.address.is_some() { level::THIRD } else { settings::level_of(&plan.spec) };
     app.consensus.check_level(needed).map_err(Failure::Propose)?;
     let level = app.consensus.applied().borrow().level;
-    let mut candidates = nodes.candidates(app.node, observed, version.image());
-    place::leave_out_full(&mut candidates, &*app.observer, &version);
-    nodes.fit_to(app, &mut candidates, &plan.spec, None).await?;
-    place::ignore_small_image(&mut candidates, &version);
-    place::count_at_level(&mut candidates, level, request.start);
+    if !plan.spec.failover.is_manual() {
+        super::takeover::check_fence(app, &plan.spec, FenceRights::All).await?;
+    }
+    let need = Need { starts: request.start, planned, ..Need::default() };
+    let (mut candidates, nodes) = candidates::all(app, &plan.spec, need).await?;
     // Laptops and routers send to the node of an address's subnet.
     let is_free_to_choose = request.node.is_none() && placement::group(&plan.spec).is_none();
-    let home = request.address.filter(|_| is_free_to_choose).and_then(|address| nodes.with_subnet_of(address));
+    let home = request
+        .address
+        .filter(|_| is_free_to_choose)
+        .and_then(|address| nodes.iter().find(|node| node.subnet.contains(&address)));
+    let home = home.filter(|node| !app.observer.is_libvirt_down(node.id)).map(|node| node.name.clone());
     let choose = |all: &[Candidate]| {
         let at_home = home.clone().and_then(|node| {
             turn.place(&placement::Request { pin: Some(node), ..plan.placement.clone() }, &plan.spec, all).ok()
@@ -201,7 +206,7 @@ async fn decide(
     let placed = place::on_answering_node(app, &mut candidates, choose).await;
     let decision = placed.map_err(Failure::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
-        complete(&mut plan, request, chosen, &common, level);
+        complete(&mut plan, request, chosen, &Platform::common(&nodes), level);
     }
     if request.memory_max.is_none() && has_memory_quota(app, actor).await? {
         plan.spec.hardware.memory_max = None;

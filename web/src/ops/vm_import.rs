@@ -1,8 +1,9 @@
 //! Creates a VM from the disk files of another hypervisor.
 
 use super::{
+    candidates::{self, Need},
     import_firmware::FirmwareVolumes,
-    place::{self, ClusterNodes},
+    place,
     propose::{self, Author, Done},
     vm_change::{shown, vm_of, within_limits},
     vm_create::choose_platform,
@@ -32,7 +33,7 @@ use waifud_model::{
     hardware::{CpuModel, DataDisk, Hardware},
     ids::{Generation, VmId},
     level,
-    node::Node,
+    node::{Node, Platform},
     placement,
     reject::Reject,
     settings,
@@ -77,16 +78,14 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         put_in_order(app, caller, &mut spec, place).await?;
     }
     let request = placement::Request { arch: import.arch, pin: import.node.clone(), ..placement::Request::of(&spec) };
-    let nodes = app.consensus.read(ClusterNodes::read).await?;
-    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
-    nodes.fit_to(app, &mut candidates, &spec, None).await?;
-    place::count_at_level(&mut candidates, level::SECOND, !import.stopped);
+    let (mut candidates, nodes) =
+        candidates::all(app, &spec, Need { starts: !import.stopped, ..Need::default() }).await?;
     let decision = place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
         .await
         .map_err(Failure::Refused)?;
     let node = decision.node;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == node) {
-        choose_platform(&mut spec.hardware, &import.cpu_model, None, chosen, &nodes.common_platform());
+        choose_platform(&mut spec.hardware, &import.cpu_model, None, chosen, &Platform::common(&nodes));
     }
     let create = CreateVm {
         id: VmId::from_random(draw(app.random.as_ref())),

@@ -11,13 +11,14 @@ use waifud_api::{
 use waifud_macros::async_trait;
 use waifud_model::{
     command::Actor,
+    failover::FenceRights,
     ids::{SnapshotId, VmId},
     migration::Migration,
     name::{PoolName, SnapshotName},
     replica::Point,
     size::ByteSize,
     storage::{DiskSet, PoolReading},
-    vm::Vm,
+    vm::{Vm, VmSpec},
 };
 use waifud_tasks::{Cancelled, Task};
 
@@ -111,7 +112,14 @@ pub trait Storage: Send + Sync + fmt::Debug {
     ) -> Result<(), StorageError>;
 
     /// What this move would send, and what the two nodes know against it. With `measure`, also the speed.
-    async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError>;
+    /// The target gets the `earlier` bytes of other VMs first.
+    async fn survey(
+        &self,
+        vm: &Vm,
+        migration: &Migration,
+        measure: bool,
+        earlier: &BTreeMap<PoolName, ByteSize>,
+    ) -> Result<Survey, StorageError>;
 
     /// The newest moment that this node has of another node's VM. With `claim`, it stays until a failover has used it.
     async fn replica_point(&self, _vm: &Vm, _claim: bool) -> Result<Option<Point>, StorageError> {
@@ -121,6 +129,16 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// What Ceph says about the disks of another node's VM.
     async fn sight(&self, _vm: &Vm) -> Result<Sighting, StorageError> {
         Ok(Sighting::default())
+    }
+
+    /// Which of these rights Ceph denies this node in a pool of the VM, and the remedy.
+    async fn missing_right(&self, _spec: &VmSpec, _rights: FenceRights) -> Option<(String, String)> {
+        None
+    }
+
+    /// Whether a VM of this node has a move that this node has not given up. Its record shows that only with a quorum.
+    fn is_moving(&self, vm: &Vm) -> bool {
+        vm.moves.current.is_some()
     }
 
     /// Why the last round for the replica of a VM of this node has failed.
@@ -141,6 +159,10 @@ pub struct Survey {
     pub is_on: bool,
     /// About how many bytes of disks and snapshots are sent.
     pub bytes: ByteSize,
+    /// The same for each pool of the target.
+    pub needed: BTreeMap<PoolName, ByteSize>,
+    /// See [`MigrationPlan::erases`](waifud_api::migration::MigrationPlan::erases).
+    pub erases: Vec<String>,
     pub per_second: Option<ByteSize>,
     pub snapshots: u32,
     pub leaves_snapshots: bool,

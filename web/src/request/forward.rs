@@ -5,7 +5,7 @@ use axum::body::{Body, to_bytes};
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
-use waifud_api::headers::{IDEMPOTENCY_KEY, VM_ID};
+use waifud_api::headers::{IDEMPOTENCY_KEY, PLANNED, VM_ID};
 use waifud_model::{ids::NodeId, node::Node};
 
 /// The header of a forwarded request.
@@ -61,7 +61,7 @@ pub(crate) async fn send_to(
         return Err(silent("two nodes disagree about which of them is responsible".to_owned()));
     }
     request.headers_mut().insert(HOPS, HeaderValue::from_static("1"));
-    for name in [IDEMPOTENCY_KEY, VM_ID, "if-match"] {
+    for name in [IDEMPOTENCY_KEY, PLANNED, VM_ID, "if-match"] {
         if let Some(value) = headers.get(name) {
             request.headers_mut().insert(name, value.clone());
         }

@@ -9,6 +9,7 @@ pub(crate) mod idempotency;
 pub(crate) mod layers;
 pub(crate) mod lookup;
 pub(crate) mod merge_patch;
+pub(crate) mod planned;
 pub(crate) mod refusal;
 pub(crate) mod unread_body;
 pub(crate) mod upload;

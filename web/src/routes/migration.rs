@@ -15,6 +15,7 @@ use crate::{
         conditional::{IfMatch, IfRevision},
         extract::{Path, Query},
         idempotency::Keyed,
+        planned::Planned,
         vm_ref::VmRef,
     },
 };
@@ -39,6 +40,7 @@ pub(super) async fn migrate(
     request: OwnerRequest,
     name: VmRef,
     Query(query): Query<MigrateQuery>,
+    planned: Planned,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
@@ -46,7 +48,11 @@ pub(super) async fn migrate(
     request.app.consensus.check_level(level::THIRD).map_err(Failure::Propose)?;
     let author = Author::new(caller.clone(), key);
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
-    let work = async move |app, vm| Ok(changed(status, migration::run(&app, &author, &vm, &query, expect).await?));
+    let work = async move |app, vm| {
+        let mut planned = planned.only_if(query.dry_run);
+        let done = migration::run(&app, &author, &vm, &query, expect, &mut planned).await?;
+        Ok(planned.only_if(query.dry_run).added_to(changed(status, done)))
+    };
     request.answer_while_moving(&caller, name, work).await
 }
 

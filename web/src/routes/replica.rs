@@ -5,13 +5,13 @@ use crate::{
     auth::roles::VmOperator,
     ops::{
         Author,
-        answer::{changed, vm_changed},
+        answer::{changed, vm_changed, with_warning},
         failover,
         owner::OwnerRequest,
         replica,
     },
     problem::Failure,
-    request::{conditional::IfMatch, extract::Query, idempotency::Keyed, vm_ref::VmRef},
+    request::{conditional::IfMatch, extract::Query, idempotency::Keyed, planned::Planned, vm_ref::VmRef},
 };
 use axum::{extract::State, response::Response};
 use http::StatusCode;
@@ -29,10 +29,15 @@ pub(super) async fn set(
     State(app): State<App>,
     name: VmRef,
     Query(query): Query<ReplicateQuery>,
+    planned: Planned,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(StatusCode::OK, replica::set(&app, &Author::new(caller, key), name, Some(query), expect).await?))
+    let dry_run = query.dry_run;
+    let mut planned = planned.only_if(dry_run);
+    let done = replica::set(&app, &Author::new(caller, key), name, Some(query), expect, &mut planned).await?;
+    let warning = replica::spread_warning(&app, &done.value).await?;
+    Ok(planned.only_if(dry_run).added_to(with_warning(warning, vm_changed(StatusCode::OK, done))))
 }
 
 /// Delete the replica of a VM.
@@ -46,7 +51,10 @@ pub(super) async fn delete(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(StatusCode::OK, replica::set(&app, &Author::new(caller, key), name, None, expect).await?))
+    Ok(vm_changed(
+        StatusCode::OK,
+        replica::set(&app, &Author::new(caller, key), name, None, expect, &mut Planned::default()).await?,
+    ))
 }
 
 /// Start a VM without its node, from its replica or from Ceph. A replica lacks what the guest wrote since the last round.
@@ -60,6 +68,7 @@ pub(super) async fn fail_over(
     request: OwnerRequest,
     name: VmRef,
     Query(query): Query<FailoverQuery>,
+    planned: Planned,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
@@ -67,10 +76,21 @@ pub(super) async fn fail_over(
     if let Some(done) = failover::replay(&app, &author).await? {
         return Ok(changed(StatusCode::ACCEPTED, done));
     }
+    let dry_run = query.dry_run;
+    let mut planned = planned.only_if(dry_run);
     let wanted = query.to.clone().or(request.here_if_forwarded());
-    let (vm, from, to) = failover::find(&app, &author, (name, wanted), IfMatch(expect.0)).await?;
+    let (vm, from, to) = failover::find(&app, &author, (name, wanted), IfMatch(expect.0), &planned).await?;
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     let request = request.about(&vm);
-    let work = async move |app| Ok(changed(status, failover::run(&app, &author, (&vm, from), query, expect).await?));
+    let who = caller.clone();
+    let work = async move |app: App| {
+        let is_forced = query.force;
+        let mut done = failover::run(&app, &author, (&vm, from), query, expect).await?;
+        if dry_run {
+            done.value.obstacles = failover::obstacles(&app, &who, &vm, done.value.owner_answers && !is_forced).await;
+            planned.migrate(&vm, app.node, &vm.spec);
+        }
+        Ok(planned.added_to(changed(status, done)))
+    };
     request.answer_on(&caller, Some(to), work).await
 }

@@ -14,6 +14,7 @@ use crate::{
         extract::{Query, Unchecked},
         idempotency::{KeyedJson, KeyedVm},
         lookup::look_up,
+        planned::Planned,
         vm_ref::VmRef,
     },
     view::{self, VmList},
@@ -69,10 +70,12 @@ pub(super) async fn create(
     State(app): State<App>,
     Query(query): Query<VmCreateQuery>,
     unchecked: Unchecked,
+    mut planned: Planned,
     KeyedVm(KeyedJson { key, body }, wants_newest_machine): KeyedVm,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        return Ok(Json(vm_create::preview(&app, &caller, body, unchecked).await?).into_response());
+        let preview = vm_create::preview(&app, &caller, body, unchecked, &mut planned).await?;
+        return Ok(planned.added_to(Json(preview).into_response()));
     }
     let done = vm_create::run(&app, &Author::new(caller, key), (body, wants_newest_machine), unchecked).await?;
     let vm = &done.value.vm;

@@ -42,13 +42,17 @@ impl Context {
         let rules = BackupSchedule::combined(&self.schedules, vm);
         let every = rules.values().map(|(every, _)| *every).min_by_key(|every| every.length());
         let own = || backups.iter().filter(|backup| !backup.foreign);
+        let newest = backup::newest(backups).map(|newest| shown(newest.clone(), vm));
+        let doubtful = backups.iter().filter(|backup| backup.foreign || !backup.is_usable());
+        let doubtful: Vec<_> = doubtful.map(|backup| shown(backup.clone(), vm)).collect();
         let failure = self.failures.get(&vm.map(|vm| vm.id));
         BackupStatus {
             vm: vm.map(|vm| vm.name.clone()),
             node: vm.and_then(|vm| self.nodes.get(&vm.node).cloned()),
             state: backup::coverage(backups, every, self.now).as_str().to_owned(),
             every,
-            newest: backup::newest(backups).map(|newest| shown(newest.clone(), vm)),
+            passed_over: newest.as_ref().and_then(|newest| newest.passed_over(doubtful.iter())),
+            newest,
             verified_at: own().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
             booted_at: own().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
             failure: failure.map(|failure| format!("{}: {}", failure.target, failure.why)),

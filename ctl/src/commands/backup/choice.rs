@@ -61,7 +61,9 @@ fn missing(message: String) -> Failure {
 
 impl Choice {
     pub(super) async fn find(&self, context: &Context) -> Result<Backup, Failure> {
-        self.among(&context.value(context.client.backups(&BackupsQuery::default()).await?))
+        let (found, warning) = self.among(&context.value(context.client.backups(&BackupsQuery::default()).await?))?;
+        warning.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
+        Ok(found)
     }
 
     /// The same among `all`, but refuses a VM alone, which could also mean all its backups.
@@ -70,24 +72,27 @@ impl Choice {
         if when.is_none() && all.iter().any(|backup| backup.is_of(word)) {
             return Err(Failure::Usage(format!("name one backup of {word}: {word}@{LATEST}, {word}@WHEN, or its id")));
         }
-        self.among(all)
+        self.among(all).map(|(found, _)| found)
     }
 
     /// Finds it in a list that has the oldest first. A time means the last usable backup that is not later.
-    fn among(&self, all: &[Backup]) -> Result<Backup, Failure> {
+    /// Also returns the warning of [`Backup::passed_over`].
+    fn among(&self, all: &[Backup]) -> Result<(Backup, Option<String>), Failure> {
         let Self { word, when } = self;
         let mut own: Vec<_> = all.iter().filter(|backup| backup.is_of(word)).collect();
         let until = match when.as_deref() {
-            None if own.is_empty() && is_id(word) => return by_id(all.iter(), word),
+            None if own.is_empty() && is_id(word) => return Ok((by_id(all.iter(), word)?, None)),
             _ if own.is_empty() => {
                 let names = all.iter().filter_map(|backup| backup.vm.as_ref().map(VmName::as_str));
                 let guess = nearest(word, names).map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
                 return Err(missing(format!("there is no backup of {word}{guess}")));
             }
             Some(id) if is_id(id) => {
-                return by_id(own.into_iter(), id).map_err(|failure| match by_id(all.iter(), id) {
-                    Ok(_) => missing(format!("backup {id} is not one of {word}; name it by its id alone")),
-                    Err(_) => failure,
+                return by_id(own.into_iter(), id).map(|found| (found, None)).map_err(|failure| {
+                    match by_id(all.iter(), id) {
+                        Ok(_) => missing(format!("backup {id} is not one of {word}; name it by its id alone")),
+                        Err(_) => failure,
+                    }
                 });
             }
             None | Some(LATEST) => None,
@@ -109,7 +114,9 @@ impl Choice {
         let is_in_time = |backup: &Backup| until.is_none_or(|until| backup.created_at.0.0 / 1000 <= until.0.0 / 1000);
         own.retain(|backup| is_intact(backup) && is_in_time(backup) && !(has_own && backup.foreign));
         if let Some(found) = own.iter().rfind(|backup| backup.former != has_present) {
-            return Ok((*found).clone());
+            let others =
+                all.iter().filter(|other| other.is_of(word) && other.former == found.former && is_in_time(other));
+            return Ok(((*found).clone(), found.passed_over(others)));
         }
         let limit = until.map(|until| format!(" from before {}", time::clock(until))).unwrap_or_default();
         let earlier = own.last().map(|backup| format!("; {} is of an earlier VM with that name", backup.short_id()));
@@ -150,7 +157,7 @@ mod tests {
             backup('e', 5, &json!({ "vm": "renamed" })),
         ];
         let found = |text: &str| {
-            text.parse::<Choice>().unwrap().among(&all).map(|backup| backup.short_id()).map_err(|e| e.to_string())
+            text.parse::<Choice>().unwrap().among(&all).map(|(backup, _)| backup.short_id()).map_err(|e| e.to_string())
         };
         assert!(found("db@eeeeeeee").unwrap_err().contains("is not one of db"));
         for (text, id) in [

@@ -126,6 +126,7 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
             },
         );
         context.hint(&format!("{name}: {why}; {has}"));
+        status.passed_over.iter().for_each(|warning| context.hint(&format!("  warning: {warning}")));
         chosen.extend(status.newest);
     }
     let (mut can_fail_over, nodes) = (false, context.value(context.client.nodes().await?));

@@ -90,23 +90,14 @@ impl NodeDisks {
             let name = record.vm.map(|vm| vm.name.to_string());
             tracing::info!(vm = %id, name, "permanently deleted the disks of a deleted VM");
         }
-        for departure in pools.departures().await?.iter().filter(|departure| !departure.has_snapshots) {
+        for departure in &self.unused_disks.storage.jobs().await?.expendable_copies().await? {
             let mut is_due = self.left(departure.run_time, run_time).is_zero();
             if pools.statuses().await.iter().any(is_full) {
                 for disk in pools.departed_disks(departure).await? {
                     is_due |= is_full(&pools.status(&disk.pool).await?);
                 }
             }
-            if is_due
-                && self
-                    .unused_disks
-                    .storage
-                    .jobs()
-                    .await?
-                    .passages
-                    .of(departure.vm)
-                    .is_none_or(|passage| passage.id != departure.id)
-            {
+            if is_due {
                 pools.purge_departed(departure).await?;
                 tracing::info!(vm = %departure.vm, "deleted the copy that a move had left behind");
             }
@@ -167,8 +158,9 @@ impl NodeDisks {
     }
 }
 
+/// On Ceph, a quota or other users may be the cause, so nothing is erased early there.
 fn is_full(pool: &PoolStatus) -> bool {
-    keeps_no_deleted(pool.room.free, pool.room.all)
+    pool.settings.ceph.is_none() && keeps_no_deleted(pool.room.free, pool.room.all)
 }
 
 fn refused(error: VolumeError) -> DisksError {

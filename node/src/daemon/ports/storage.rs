@@ -17,6 +17,7 @@ use waifud_api::{
 use waifud_common::causes::chain;
 use waifud_macros::async_trait;
 use waifud_model::{
+    failover::FenceRights,
     ids::{SnapshotId, VmId},
     migration::Migration,
     name::{DiskName, PoolName, SnapshotName},
@@ -24,7 +25,7 @@ use waifud_model::{
     size::ByteSize,
     storage::DiskSet,
     template::ImageFormat,
-    vm::Vm,
+    vm::{Vm, VmSpec},
 };
 use waifud_storage::{
     images::FileFormat,
@@ -300,10 +301,16 @@ impl Storage for NodeStorage {
         if copied.is_err() { self.discard(to.id).await.and(copied) } else { copied }
     }
 
-    async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError> {
+    async fn survey(
+        &self,
+        vm: &Vm,
+        migration: &Migration,
+        measure: bool,
+        earlier: &BTreeMap<PoolName, ByteSize>,
+    ) -> Result<Survey, StorageError> {
         let (migrator, until) = (self.migrator().await?, Instant::now() + MADE_WITHIN);
         while Instant::now() < until {
-            let survey = migrator.survey(vm, migration, measure).await;
+            let survey = migrator.survey(vm, migration, measure, earlier).await;
             let lacks_disk = matches!(survey, Err(JobError::Volume(VolumeError::NoDisk(_))));
             if !lacks_disk || migrator.jobs.pools.missing(vm.id).await.map_err(failed)? != Disks::default() {
                 return survey.map_err(failed);
@@ -320,6 +327,14 @@ impl Storage for NodeStorage {
     async fn sight(&self, vm: &Vm) -> Result<Sighting, StorageError> {
         let found = self.jobs().await?.pools.sight(vm).await.map_err(|error| StorageError::NotNow(chain(&error)))?;
         Ok(Sighting { epoch: found.epoch, watchers: found.watchers, is_whole: found.is_whole })
+    }
+
+    async fn missing_right(&self, spec: &VmSpec, rights: FenceRights) -> Option<(String, String)> {
+        self.0.get()?.jobs.pools.missing_right(|pool| spec.disks().any(|(used, _)| used == pool), rights).await
+    }
+
+    fn is_moving(&self, vm: &Vm) -> bool {
+        self.0.get().map_or(vm.moves.current.is_some(), |migrator| migrator.jobs.is_moving(vm))
     }
 
     fn replica_problem(&self, vm: VmId) -> Option<String> {

@@ -75,9 +75,10 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
         periodic,
     )
     .await?;
-    let Started { reconciler, notes, probes } = vms.start(config, machine, tracker, stop)?;
+    let Started { reconciler, notes, jobs, probes } = vms.start(config, machine, tracker, stop)?;
     let me = record.id;
-    let upkeep: [BoxFuture<'static, ()>; 3] = [
+    let upkeep: [BoxFuture<'static, ()>; _] = [
+        Box::pin(jobs.watch_replaced(me, periodic.clone())),
         Box::pin(own_record::report_libvirt(workload.hypervisor().health(), gossip.clone(), periodic.clone())),
         Box::pin(lan::publish(me, consensus.clone(), workload.hypervisor(), gossip.clone(), periodic.clone())),
         Box::pin(own_record::report_abilities(me, consensus.clone(), facts.capacity.clone(), periodic.clone())),

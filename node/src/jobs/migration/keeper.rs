@@ -131,7 +131,9 @@ impl Migrator {
         self.step_down(&vm).await?;
         let _turn = self.turn(id).await;
         if self.has_disks_or_move(id).await? {
-            return Err(refusal("it still has disks of this VM; if that lasts, see waifuctl doctor"));
+            return Err(refusal(
+                "it still has disks of this VM; if that lasts, an older state was put back: waifuctl adopt",
+            ));
         }
         let interrupt = CancellationToken::new();
         self.jobs.queue(id).state().interrupt = interrupt.clone();

@@ -67,6 +67,9 @@ pub(super) enum Request {
 pub(super) struct Verdict {
     pub(super) host: HostFacts,
     pub(super) problems: Vec<String>,
+    /// The copies that would give way.
+    #[serde(default)]
+    pub(super) erases: Vec<String>,
 }
 
 /// The target's paths.

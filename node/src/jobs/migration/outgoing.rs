@@ -120,6 +120,7 @@ impl Migrator {
             ip: vm.ip,
             disks: DiskSet::of(vm),
             pools: load.needed.keys().cloned().collect(),
+            needed: load.needed.clone(),
             shared: load.route.shared.clone(),
             leaves_snapshots: load.leaves_snapshots,
             has_left: false,
@@ -149,7 +150,7 @@ impl Migrator {
             }
             _ => Stage::Closed,
         };
-        let Run { job, attempt, outgoing, away_since } = run;
+        let Run { job, attempt, outgoing, away_since, .. } = run;
         let work = async {
             let outgoing = match outgoing {
                 Some(outgoing) => outgoing,
@@ -269,7 +270,7 @@ impl Migrator {
     }
 
     /// All channels are closed when this ends, so the guest never waits for a dead target.
-    async fn send_guest(&self, job: &Job, id: TaskId, outbound: Outbound, outgoing: &Outgoing) -> Result<Duration> {
+    async fn send_guest(&self, job: &Job, id: TaskId, outbound: Outbound, outgoing: &mut Outgoing) -> Result<Duration> {
         let (vm, hypervisor, link) = (job.vm, &self.jobs.hypervisor, &*outgoing.link);
         let interrupt = CancellationToken::new();
         job.queue.state().interrupt = interrupt.clone();
@@ -296,6 +297,7 @@ impl Migrator {
             sent = &mut send => return Ok(sent?),
             () = interrupt.cancelled() => refusal("the guest had to be stopped, paused or resumed"),
             Err(error) = link::carry(link, vm, id, opened) => error,
+            Err(error @ VolumeError::Target(_)) = outgoing.sender.wire.reply::<()>() => error.into(),
             never = show => never,
         };
         match timeout(REASON_WITHIN, send).await {

@@ -15,6 +15,7 @@ use waifud_common::{files, mutex::lock};
 use waifud_model::{
     ids::{TaskId, VmId},
     name::{PoolName, VmName},
+    size::ByteSize,
     storage::DiskSet,
 };
 
@@ -29,6 +30,9 @@ pub(crate) struct Passage {
     pub(super) disks: DiskSet,
     /// The target's pools.
     pub(super) pools: BTreeSet<PoolName>,
+    /// About how much each of them gets.
+    #[serde(default)]
+    pub(super) needed: BTreeMap<PoolName, ByteSize>,
     /// The pools that the two nodes share. The source lends the target what the VM has there.
     #[serde(default)]
     pub(super) shared: BTreeSet<PoolName>,
@@ -53,7 +57,12 @@ impl Passages {
         for entry in files::if_exists(fs::read_dir(&dir))?.into_iter().flatten() {
             let path = entry?.path();
             if let Some(vm) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json")?.parse().ok()) {
-                all.insert(vm, serde_json::from_slice(&fs::read(&path)?)?);
+                // Without it, this node could resume a guest that also runs on the other one.
+                let remedy = format!(
+                    "it is about a move of VM {vm}. Cancel that through another node (waifuctl migrate {vm} --cancel). If \
+                     waifuctl show names another node than this one, end any guest here (virsh destroy {vm}). Then delete the file"
+                );
+                all.extend(files::read_json(&path, &remedy)?.map(|passage| (vm, passage)));
             }
         }
         let due = Attention::default();

@@ -7,6 +7,7 @@ use super::{
     passages::Passage,
 };
 use crate::{
+    hypervisor::DomainState,
     jobs::{
         JobError, Result,
         queue::{Job, Work},
@@ -40,6 +41,8 @@ pub(super) struct Run {
     pub(super) outgoing: Option<Outgoing>,
     /// Since when the target cannot be reached.
     pub(super) away_since: Option<Instant>,
+    /// The state of a guest that was on here when its move had failed. Only the record of that is left to do.
+    stays: Option<DomainState>,
 }
 
 impl Migrator {
@@ -85,7 +88,7 @@ impl Migrator {
             while backup_is_running() && changes.changed().await.is_ok() {}
             (job.queue.start(Work::Backup).await, job.queue.start(Work::Round).await, job.queue.start(Work::Job).await)
         };
-        let _places = tokio::select! {
+        let mut places = tokio::select! {
             biased;
             places = places => Some(places),
             _ = self.phase_ends(vm, &first), if first.phase != MigrationPhase::Cancelling => None,
@@ -93,10 +96,16 @@ impl Migrator {
         };
         let has_left = passage.as_ref().is_some_and(|passage| passage.has_left);
         let attempt = MoveAttempt { is_interrupted: passage.is_some(), has_left, ..MoveAttempt::default() };
-        let mut run = Run { job, attempt, outgoing: None, away_since: None };
+        let mut run = Run { job, attempt, outgoing: None, away_since: None, stays: None };
         while let Some((record, migration)) = self.current(vm, id).await? {
             if let Err(error) = self.step(&mut run, &record, &migration).await {
                 task.log(chain(&error));
+                if run.stays.is_some() && places.is_some() {
+                    match self.give_up(vm, id).await {
+                        Ok(()) => places = None,
+                        Err(error) => task.log(chain(&error)),
+                    }
+                }
                 sleep(AGAIN).await;
             }
         }
@@ -104,11 +113,26 @@ impl Migrator {
         let why = run.attempt.failure.unwrap_or_else(|| "the VM was deleted or replaced".to_owned());
         task.end((end != Some(MigrationPhase::Switched)).then_some(why));
         // Before the work that waits in the queue, which would fail.
-        if end == Some(MigrationPhase::Undone) { self.jobs.uncover(vm).await } else { Ok(()) }
+        if end == Some(MigrationPhase::Undone) && self.jobs.queue(vm).state().given_up != Some(id) {
+            self.jobs.uncover(vm).await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Lets snapshots and backups go on while there is no quorum to undo a move.
+    async fn give_up(&self, vm: VmId, id: TaskId) -> Result<()> {
+        self.jobs.uncover(vm).await?;
+        if let Some(passage) = self.jobs.passages.of(vm) {
+            self.jobs.pools.reclaim(vm, &passage.shared, id).await?;
+        }
+        self.jobs.queue(vm).state().given_up = Some(id);
+        Ok(())
     }
 
     async fn step(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
         let state = match migration.mode {
+            _ if run.stays.is_some() => run.stays,
             // Nothing may delay the command that the guest waits for.
             Mode::Live if run.attempt.target == TargetGuest::Waits => None,
             Mode::Live if self.jobs.passages.of(vm.id).is_some() => self.end_sending(vm.id).await?,
@@ -122,6 +146,9 @@ impl Migrator {
             MoveStep::Wait => sleep(if answer == TargetGuest::Silent { AGAIN } else { STOPPED_AGAIN }).await,
             MoveStep::Advance(phase) => return self.switch(run, vm, migration, phase).await,
             MoveStep::Undo(mut why) => {
+                run.stays = state.filter(|state| {
+                    state.is_active() && migration.mode != Mode::Stopped && migration.phase != MigrationPhase::Stopping
+                });
                 run.outgoing = None;
                 if migration.phase == MigrationPhase::Cancelling {
                     run.job.task.cancel();

@@ -3,6 +3,7 @@
 use super::{
     Migrator,
     link::{self, Request, Verdict},
+    outgoing::sizes_of,
 };
 use crate::{
     hypervisor::HostFacts,
@@ -123,8 +124,14 @@ impl Migrator {
         })
     }
 
-    /// With `measure`, it also sends a few MiB to find the speed.
-    pub(crate) async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey> {
+    /// With `measure`, it also sends a few MiB to find the speed. The target gets the `earlier` bytes of other VMs first.
+    pub(crate) async fn survey(
+        &self,
+        vm: &Vm,
+        migration: &Migration,
+        measure: bool,
+        earlier: &BTreeMap<PoolName, ByteSize>,
+    ) -> Result<Survey> {
         let load = self.load(vm, migration).await?;
         let domain = self.jobs.hypervisor.find(vm.id).await?;
         let is_on = domain.as_ref().is_some_and(|domain| domain.state.is_active());
@@ -133,6 +140,7 @@ impl Migrator {
         let mut survey = Survey {
             is_on,
             bytes: load.bytes(),
+            needed: load.needed.clone(),
             snapshots,
             leaves_snapshots: load.leaves_snapshots,
             has_shared: !load.route.shared.is_empty(),
@@ -140,9 +148,19 @@ impl Migrator {
         };
         let (name, to) = (&vm.name, &migration.to_name);
         survey.obstacles.extend(load.obstacle(vm, migration));
+        if let Err(error) = sizes_of(load.cargo.images.iter()).await {
+            survey.obstacles.push((
+                format!("an image below its disks is missing: {}", chain(&error)),
+                "waifuctl doctor".to_owned(),
+            ));
+        }
+        let with_earlier = |(pool, bytes): (&PoolName, &ByteSize)| {
+            (pool.clone(), *bytes + earlier.get(pool).copied().unwrap_or_default())
+        };
+        let needed = load.needed.iter().map(with_earlier).collect();
         let ask = async {
             let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
-            let verdict: Verdict = link::open(&*link).await?.ask(&Request::Survey(vm.id, load.needed.clone())).await?;
+            let verdict: Verdict = link::open(&*link).await?.ask(&Request::Survey(vm.id, needed)).await?;
             if measure {
                 let (mut wire, bytes) = (link::open(&*link).await?, vec![1; PROBE]);
                 let began = Instant::now();
@@ -156,7 +174,8 @@ impl Migrator {
         let (here, answer) = tokio::join!(self.jobs.hypervisor.host_facts(vm.id), timeout(ANSWERS_WITHIN, ask));
         let here = here?;
         match answer.map_err(|error| chain(&error)).and_then(|answer| answer.map_err(|error| chain(&error))) {
-            Ok(Verdict { host, problems }) => {
+            Ok(Verdict { host, problems, erases }) => {
+                survey.erases = erases;
                 let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
                 survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));
                 survey.live_obstacles = live_obstacles(vm, &load.nodes, [&here, &host]);

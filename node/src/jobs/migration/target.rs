@@ -10,18 +10,24 @@ use crate::{
     hypervisor::Line,
     jobs::{JobError, Result, on_file, queue::Work},
 };
-use std::{collections::BTreeMap, iter, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    path::PathBuf,
+    time::Duration,
+};
 use tokio::time::{sleep, timeout};
 use waifud_common::causes::chain;
 use waifud_model::{
     digest::Sha256,
     ids::{NodeId, TaskId, VmId},
+    level,
     name::{PoolName, TemplateName},
     size::ByteSize,
     template::{ImageFormat, Source, TemplateVersion},
     vm::Vm,
 };
-use waifud_storage::volumes::{DiskFile, VolumeError, wire::Wire};
+use waifud_storage::volumes::{Departure, DiskFile, VolumeError, wire::Wire};
 
 /// How long this node may be behind the source, with its replica or with an earlier move of the VM.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
@@ -49,9 +55,7 @@ impl Migrator {
                 // What an earlier move has left would vanish while it is examined.
                 let current = self.read(vm).await?.and_then(|record| record.moves.current);
                 self.cleared_up(vm, current.map(|current| current.id)).await?;
-                let verdict =
-                    Verdict { host: hypervisor.host_facts(vm).await?, problems: self.problems(vm, needed).await? };
-                wire.answer(verdict).await?;
+                wire.answer(self.verdict(vm, needed).await?).await?;
             }
             Request::Probe => {
                 wire.bytes().await?;
@@ -80,25 +84,31 @@ impl Migrator {
         Ok(None)
     }
 
-    /// Why this node cannot take so many bytes of a VM.
-    async fn problems(&self, vm: VmId, needed: BTreeMap<PoolName, ByteSize>) -> Result<Vec<String>> {
+    /// Whether this node can take so many bytes of a VM.
+    async fn verdict(&self, vm: VmId, needed: BTreeMap<PoolName, ByteSize>) -> Result<Verdict> {
+        let host = self.jobs.hypervisor.host_facts(vm).await?;
+        let expendable = self.expendable().await?;
         let mut problems = Vec::new();
+        let mut erases = BTreeSet::new();
         for (pool, bytes) in needed {
-            let checked = self
-                .jobs
-                .pools
-                .status(&pool)
-                .await
-                .and_then(|status| status.check_unshared().and(status.check_room(bytes)));
-            problems.extend(checked.err().map(|error| match error {
-                VolumeError::Reserve { .. } => format!("needs {bytes}, but {error}"),
-                _ => format!("cannot take it: {}", chain(&error)),
-            }));
+            match self.jobs.pools.room_for(vm, &pool, bytes, &expendable).await {
+                Ok(copies) => erases.extend(copies.iter().map(|copy| format!("the old copy {}", copy.file()))),
+                Err(error @ VolumeError::Reserve { .. }) => problems.push(format!("needs {bytes}, but {error}")),
+                Err(error) => problems.push(format!("cannot take it: {}", chain(&error))),
+            }
         }
         if self.jobs.passages.of(vm).is_none() {
             problems.extend(self.in_the_way(vm).await?);
         }
-        Ok(problems)
+        Ok(Verdict { host, problems, erases: erases.into_iter().collect() })
+    }
+
+    /// What may give way to a move. An older source would not show that in its plan.
+    async fn expendable(&self) -> Result<Vec<Departure>> {
+        if self.jobs.consensus.applied().borrow().level < level::FOURTH {
+            return Ok(Vec::new());
+        }
+        self.jobs.expendable_copies().await
     }
 
     async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
@@ -191,15 +201,23 @@ impl Migrator {
             if has_domain || self.jobs.pools.has_former_disks(&record).await? {
                 self.jobs.pools.depart_by_takeover(&record).await?;
             }
-            passages.set(vm, Passage { is_incoming: true, ..passage }).await?;
+            passages.set(vm, Passage { is_incoming: true, ..passage.clone() }).await?;
         }
-        self.jobs.pools.expect(&record);
+        let pools = &self.jobs.pools;
+        let _hold = pools.hold(vm, passage.needed, images.keys().cloned().collect(), &self.expendable().await?).await?;
+        pools.expect(&record);
         let logs = self.logs.clone();
         on_file(logs.path(vm), move |_| logs.remove(vm)).await?;
         wire.answer(Welcome { images: self.fetch(record, images).await?, log: self.logs.path(vm) }).await?;
         loop {
-            match wire.receive().await? {
-                Delivery::Disks => self.jobs.pools.take(vm, wire).await?,
+            // QEMU copies the disks of a running guest meanwhile, and knows no reserve.
+            let delivery = tokio::select! {
+                biased;
+                delivery = wire.receive() => delivery?,
+                full = pools.reserve_reached(&passage.pools), if passage.is_live => return Err(full.into()),
+            };
+            match delivery {
+                Delivery::Disks => pools.take(vm, wire).await?,
                 Delivery::Usage => {
                     self.usage.take(vm, &wire.bytes().await?);
                     wire.answer(()).await?;
@@ -245,7 +263,7 @@ impl Migrator {
             version: digest.parse().ok()?,
             sha256: Sha256([0; 32]),
             size,
-            virtual_size: size,
+            virtual_size: ByteSize::ZERO,
             format: serde_json::from_value::<ImageFormat>(format.into()).ok()?,
             source: Source::Upload,
             origin: self.me,

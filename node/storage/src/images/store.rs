@@ -333,7 +333,10 @@ impl Store {
             Err(other) => return Err(other.into()),
         }
         let seen = inspect(&self.tool, &part, self.limits.max_virtual_size).await?;
-        if seen.format != wanted.format || seen.virtual_size != wanted.virtual_size {
+        // Of an image whose template was deleted, only the digest, the length and the format are known.
+        if seen.format != wanted.format
+            || (seen.virtual_size != wanted.virtual_size && wanted.virtual_size != ByteSize::ZERO)
+        {
             return Err(Refusal::OtherThanRecorded {
                 found: format!("{:?} with a disk of {}", seen.format, seen.virtual_size),
                 recorded: format!("{:?} with {}", wanted.format, wanted.virtual_size),

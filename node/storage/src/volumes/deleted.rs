@@ -83,8 +83,8 @@ impl Deleted {
             return Ok(None);
         }
         let path = self.dir(vm).join(RECORD);
-        let parse = |text: Vec<u8>| serde_json::from_slice(&text).map_err(io::Error::from);
-        files::read(&path).and_then(|text| text.map(parse).transpose()).map_err(at("read", &path))
+        let remedy = "delete it. Its VM cannot be undeleted then, and the disks stay until waifuctl disk delete";
+        files::read_json(&path, remedy).map_err(at("read", &self.0))
     }
 
     /// Restarts the retention time of a deleted VM, and returns the VM.

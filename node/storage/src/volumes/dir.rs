@@ -154,7 +154,7 @@ impl Pool for DirPool {
             let read = |name| files::read(&dir.join(name)).map(|found| found.map(text)).map_err(at("read", dir));
             let Some(id) = read(ID)? else { return Ok(None) };
             let room = tool.room(dir).map_err(at("look at", dir))?;
-            Ok(Some(Examined { id, mark: read(MARK)?.unwrap_or_default(), room, warning: None }))
+            Ok(Some(Examined { id, mark: read(MARK)?.unwrap_or_default(), room, ..Examined::default() }))
         })
         .await
     }

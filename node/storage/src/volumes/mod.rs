@@ -43,8 +43,8 @@ pub use export::Export;
 pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
-    Cargo, Claimant, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Leftover, Members,
-    Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk, UnusedDisk,
+    Cargo, Claimant, Departure, DiskFile, DiskImportError, DomainNote, Hold, IncomingBlock, IncomingDisk, Leftover,
+    Members, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk, UnusedDisk,
 };
 pub use rbd::{CephAccess, Danger, Remote, Tenure, ceph_path, is_on_ceph};
 pub use shipment::{Holdings, Route, Sender, Stage};

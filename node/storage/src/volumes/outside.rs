@@ -68,9 +68,9 @@ impl Outside {
                     continue;
                 };
                 let path = dir.join(name);
-                let parse = |text: Vec<u8>| serde_json::from_slice(&text).map_err(io::Error::from);
-                let disk =
-                    files::read(&path).and_then(|text| text.map(parse).transpose()).map_err(at("read", &path))?;
+                let remedy =
+                    "put it back from a copy; or delete it and its VM, whose files stay, and import those again";
+                let disk = files::read_json(&path, remedy).map_err(at("read", dir))?;
                 found.extend(disk.map(|disk| (vm, which, disk)));
             }
             Ok(found)

@@ -25,7 +25,7 @@ use waifud_model::{
 };
 
 /// What is at the place of a pool.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Examined {
     pub(super) id: String,
     /// Who uses it; empty if that is not written.
@@ -33,6 +33,10 @@ pub(super) struct Examined {
     pub(super) room: Room,
     /// Why it is degraded, with the remedy.
     pub(super) warning: Option<String>,
+    /// The free space without the quota that limits `room`. At a quota, guests only wait, so they need not be paused.
+    pub(super) without_quota: Option<ByteSize>,
+    /// It reads but does not write, as the warning explains.
+    pub(super) is_stuck: bool,
 }
 
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@ mod covers;
 mod departure;
 mod disks;
 mod handover;
+mod holds;
 mod import;
 mod inventory;
 mod marks;
@@ -21,6 +22,7 @@ pub use claim::{Claimant, Members};
 pub use contents::SnapshotDisk;
 pub use departure::Departure;
 pub use handover::DomainNote;
+pub use holds::Hold;
 pub use import::{DiskImportError, IncomingBlock, IncomingDisk};
 pub use inventory::DiskFile;
 pub use moves::Move;
@@ -69,6 +71,7 @@ pub struct Pools {
     records: Records,
     /// It is not among `all`, because it has no room, no id and no status.
     outside: Outside,
+    holds: holds::Holds,
 }
 
 /// The disks that a VM uses.
@@ -116,7 +119,15 @@ impl Pools {
             ceph: None,
         };
         let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone(), None);
-        Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, is_inside, records, outside })
+        Ok(Self {
+            all: [(PoolName::default(), watched)].into(),
+            default,
+            dir,
+            is_inside,
+            records,
+            outside,
+            holds: Default::default(),
+        })
     }
 
     /// Adds the named pools, and has all pools marked with their owner. `recorded` has the ids from the node's record, for a

@@ -3,8 +3,10 @@
 
 mod client;
 mod fence;
+mod health;
 mod images;
 mod names;
+mod removal;
 #[cfg(test)]
 mod simulation;
 mod watchers;
@@ -20,8 +22,8 @@ use super::{
     pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     work::{Result, Source, names_in, on_thread, unique},
 };
-use crate::room::Room;
-use client::{Client, Programs, failed, if_exists};
+
+use client::{Client, Programs, if_exists};
 use futures::future::try_join_all;
 use images::{Memory, OURS, part_name};
 use names::{Image, LIVE, Shelf, content_of};
@@ -123,20 +125,6 @@ impl RbdPool {
         try_join_all(self.own(LIVE, Some(vm)).await?.iter().map(|image| self.measure_one(image))).await.map(drop)
     }
 
-    async fn room(&self) -> Result<Room> {
-        let command = ["ceph", "df"];
-        let report: serde_json::Value = self.json(&command).await?;
-        let ours = report["pools"].as_array().into_iter().flatten().find(|pool| pool["name"] == *self.pool);
-        let bytes = |name| ours.and_then(|pool| pool["stats"][name].as_u64()).unwrap_or_default();
-        let [used, free] = [bytes("stored"), bytes("max_avail")].map(ByteSize::bytes);
-        match used + free {
-            ByteSize::ZERO => {
-                Err(failed(&command, "it reports no space for the pool; is a manager running?".to_owned()))
-            }
-            all => Ok(Room { free, all }),
-        }
-    }
-
     async fn template(&self, base: &Base) -> Result<Option<Image>> {
         let found = self.on_shelf(Shelf::Template, None).await?;
         Ok(found.into_iter().find(|image| base.path.ends_with(&image.content)))
@@ -167,7 +155,7 @@ impl Pool for RbdPool {
     }
 
     async fn examine(&self) -> Result<Option<Examined>> {
-        let known = lock(&self.examined).take().filter(|(at, _)| at.elapsed() < ROOM_EVERY);
+        let known = lock(&self.examined).take().filter(|(at, found)| at.elapsed() < ROOM_EVERY && !found.is_stuck);
         self.list().await?;
         let (at, found) = match known {
             Some(known) => known,
@@ -181,8 +169,8 @@ impl Pool for RbdPool {
                     return Err(VolumeError::Unusable { path: self.pool.clone().into(), why });
                 }
                 let mark = if_exists(self.text(&["rados", "get", &self.mark(), "-"]).await)?.unwrap_or_default();
-                let room = self.room().await?;
-                (Instant::now(), Examined { id: id.to_owned(), mark: mark.trim().to_owned(), room, warning: None })
+
+                (Instant::now(), Examined { id: id.to_owned(), mark: mark.trim().to_owned(), ..self.health().await? })
             }
         };
         *lock(&self.examined) = Some((at, found.clone()));
@@ -335,7 +323,11 @@ impl Pool for RbdPool {
         for image in self.own(Shelf::Of(area), Some(vm)).await?.iter().filter(|one| one.disk().as_ref() == Some(which))
         {
             self.check_no_twin(vm, slice::from_ref(image)).await?;
-            self.retire(vm, image).await?;
+            if self.is_stuck() && self.parts(vm, image).await?.is_empty() {
+                self.discard(vm, slice::from_ref(image)).await?;
+            } else {
+                self.retire(vm, image).await?;
+            }
         }
         self.discard_retired(Shelf::Of(area), vm).await
     }
@@ -393,8 +385,11 @@ impl Pool for RbdPool {
         for image in self.with_part(Area::Live, vm, id).await? {
             let (image, name) = (self.held(image)?.to_string(), part_name(id));
             self.change(vm, &["snap", "rm", "--no-progress", &format!("{image}@{name}")]).await?;
-            self.change(vm, &["image-meta", "remove", &image, &name]).await?;
-            self.set_note(vm, &id.to_string(), None).await?;
+            // What is left of it then goes with the VM.
+            if !self.is_stuck() {
+                self.change(vm, &["image-meta", "remove", &image, &name]).await?;
+                self.set_note(vm, &id.to_string(), None).await?;
+            }
         }
         Ok(())
     }

@@ -120,7 +120,13 @@ impl Pool for ZfsPool {
             .unwrap_or("of unknown health".to_owned());
         let warning =
             (state.trim() != "ONLINE").then(|| format!("{zpool} is {}; see zpool status {zpool}", state.trim()));
-        Ok(Some(Examined { id: id.to_owned(), mark: mark.trim_start_matches('-').to_owned(), room, warning }))
+        Ok(Some(Examined {
+            id: id.to_owned(),
+            mark: mark.trim_start_matches('-').to_owned(),
+            room,
+            warning,
+            ..Examined::default()
+        }))
     }
 
     /// Each look starts a process. Unlike a mount point, an exported pool takes no writes in the meantime.

@@ -263,6 +263,7 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
         bridges: Vec::new(),
     };
     let candidate = |node: &waifud_model::node::Node| Candidate {
+        has_libvirt: true,
         misfit: None,
         id: node.id,
         name: node.name.clone(),

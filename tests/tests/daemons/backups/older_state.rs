@@ -216,3 +216,32 @@ fn prepare(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
     let added = cluster.waifuctl(1, &["backup", "target", "add", "nas", &targets.text("nas")])?;
     Ok(fs::write(targets.path("nas.sheet"), added.stdout)?)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_names_the_newer_backup_that_it_passes_over() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let mut cluster = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
+    prepare(&cluster, &targets)?;
+    let put_back = |cluster: &mut Cluster| {
+        cluster.daemon(1).terminate(SOON)?;
+        cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
+        cluster.start_daemon(1)
+    };
+    for line in [&format!("{CREATE} db"), "backup create db", "backup create --cluster"] {
+        ctl(&cluster, line)?;
+    }
+    put_back(&mut cluster)?;
+    backups(&cluster, 1, 2).await?;
+    let root = |cluster: &Cluster, vm: waifud_api::vm::Vm, command| {
+        cluster.host(1).exec("qemu-io", ["-c", command, &cluster.host(1).root_files(vm.id)?[0]])
+    };
+    root(&cluster, cluster.client(1).vm(&"db".parse()?).await?.value, "write -P 5 9M 1M")?;
+    ctl(&cluster, "backup create db")?;
+    put_back(&mut cluster)?;
+    let newer = backups(&cluster, 1, 3).await?[2].short_id();
+    for line in ["backup restore db --dry-run", "backup status -o json"] {
+        shows(&cluster, line, &format!("backup {newer} is newer")).await?;
+    }
+    ctl(&cluster, &format!("backup restore {newer} --as newer --no-start"))?;
+    root(&cluster, cluster.client(1).vm(&"newer".parse()?).await?.value, "read -P 5 9M 1M").map(drop)
+}

@@ -154,6 +154,8 @@ async fn is_frozen_and_wakes(cluster: &mut Cluster, web: &Guest) -> Result<Guest
         ceph(cluster).run("ceph osd blocklist ls 2> /dev/null | grep -c \" $(date +%Y)-\" || true")?.trim(),
         "0"
     );
+    ceph(cluster).run("ceph osd blocklist clear")?;
+    shows(cluster, 1, "history web -o json", "is blocked again").await?;
     signal(cluster, "CONT")?;
     for _ in 0..3 {
         let is_stuck = || web.virsh(cluster, &["domstate", &web.id]).ok()?.starts_with("paused").then_some(());

@@ -62,7 +62,7 @@ pub use reqwest;
 use std::{
     fmt,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, AtomicUsize},
     },
     time::Duration,
@@ -120,6 +120,8 @@ pub struct Client {
     /// Whether writes have the header [`UNCHECKED`](crate::headers::UNCHECKED).
     unchecked: bool,
     known_vms: Option<Arc<known_vms::KnownVms>>,
+    /// The last header [`PLANNED`](crate::headers::PLANNED), if this client passes it on.
+    planned: Option<Arc<Mutex<Option<String>>>>,
 }
 
 #[derive(Debug)]
@@ -156,13 +158,19 @@ impl Client {
         let hosts = config.endpoints.iter().map(|e| Host::new(e.clone(), &config)).collect::<Result<_, _>>()?;
         let (preferred, index) = (AtomicUsize::new(0), AtomicU64::new(0));
         let inner = Inner { config, hosts, preferred, index, cas: OnceLock::new() };
-        Ok(Self { inner: Arc::new(inner), unchecked: false, known_vms: None })
+        Ok(Self { inner: Arc::new(inner), unchecked: false, known_vms: None, planned: None })
     }
 
     /// With `true`, this client stores the user-data and network-config of VMs even if they fail the checks.
     #[must_use]
     pub fn unchecked(self, unchecked: bool) -> Self {
         Self { unchecked, ..self }
+    }
+
+    /// A client whose dry runs count the VMs that its earlier ones have placed. They must follow each other.
+    #[must_use]
+    pub fn planning(self) -> Self {
+        Self { planned: Some(Arc::default()), ..self }
     }
 
     /// The endpoint that answered last, or the first.

@@ -117,6 +117,11 @@ impl Client {
             let reason = match self.attempt(number, request).await? {
                 Attempt::Success(response) => {
                     self.inner.preferred.store(number, Ordering::Relaxed);
+                    if let Some((last, value)) =
+                        self.planned.as_ref().zip(response.headers().get(crate::headers::PLANNED))
+                    {
+                        *waifud_common::mutex::lock(last) = value.to_str().ok().map(str::to_owned);
+                    }
                     return Ok(Ok((endpoint.clone(), response)));
                 }
                 Attempt::Momentary(problem) => {

@@ -29,13 +29,17 @@ async function planAll(vms) {
   const plans = [];
   /** @type {[Cell, Cell][]} */
   const lines = [];
+  const series = {};
   for (const vm of vms) {
     try {
       /** @type {Api.FailoverPlan} */
-      const plan = await send("POST", `/vms/${vm.id}/failover?dry_run=true`);
+      const plan = await send("POST", `/vms/${vm.id}/failover?dry_run=true`, undefined, { series });
+      const obstacles = plan.obstacles?.map(({ why, remedy }) => `${why} (${remedy})`).join("; ");
+      if (obstacles && plan.owner_answers) throw new Error(`it cannot move: ${obstacles}`);
       plans.push({ vm, plan });
       const isLossless = plan.owner_answers || (plan.on_ceph && !plan.still_runs);
       lines.push([{ text: vm.name, shape: isLossless ? "running" : "warn" }, failoverText(plan, store.now)]);
+      if (obstacles) lines.push([{ text: vm.name, shape: "warn" }, `It may not start: ${obstacles}.`]);
     } catch (error) {
       lines.push([{ text: vm.name, shape: "failed" }, sentence(failureText(error))]);
     }

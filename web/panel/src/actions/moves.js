@@ -16,25 +16,27 @@ const LOOK_EVERY = 500;
 const LANE = newLane(1);
 
 /** @param {Vm} vm @param {Options} options @returns {Promise<Api.MigrationPlan>} */
-const post = (vm, options) => send("POST", `/vms/${vm.id}/migrate${query(options)}`);
+const post = (vm, options, series = {}) => send("POST", `/vms/${vm.id}/migrate${query(options)}`, undefined, { series });
 
 /** @param {Vm} vm */
 export const cancel = async (vm) => putVm(await send("DELETE", `/vms/${vm.id}/migration`));
 
 /** @param {Api.MigrationPlan} plan */
-function planText({ to, mode, bytes, seconds, left_behind, obstacles }) {
+function planText({ to, mode, bytes, seconds, left_behind, erases, obstacles }) {
   if (!to) return obstacles.map(({ why, remedy }) => sentence(`${why} (${remedy})`)).join(" ");
   const left = left_behind.length ? ` It leaves behind: ${left_behind.join(", ")}.` : "";
+  const erased = erases ? ` To make room, ${to} erases ${erases.join(", ")}.` : "";
   const how = mode === "restart" ? "by a restart" : mode;
-  return `To ${to}, ${how}: ${size(bytes)}${seconds ? `, about ${duration(seconds * 1000)}` : ""}.${left}`;
+  return `To ${to}, ${how}: ${size(bytes)}${seconds ? `, about ${duration(seconds * 1000)}` : ""}.${left}${erased}`;
 }
 
 /** @param {readonly Vm[]} vms @param {Options} options */
 async function planAll(vms, options) {
   /** @type {Planned[]} */
   const plans = [];
+  const series = {};
   for (const vm of vms) {
-    const planned = await post(vm, { ...options, dry_run: "true" }).then(
+    const planned = await post(vm, { ...options, dry_run: "true" }, series).then(
       (plan) => ({ to: plan.to ?? undefined, text: planText(plan) }),
       (error) => ({ text: sentence(problemOf(error).detail) }),
     );
@@ -42,6 +44,9 @@ async function planAll(vms, options) {
   }
   return plans;
 }
+
+/** The order in which a node moves its VMs away. @param {readonly Vm[]} vms */
+const automaticFirst = (vms) => [...vms].sort((a, b) => Number(b.failover === "automatic") - Number(a.failover === "automatic"));
 
 /** @param {Planned[]} plans @returns {[Cell, Cell][]} */
 const linesOf = (plans) => plans.map(({ vm, to, text }) => [{ text: vm.name, shape: to ? "running" : "failed" }, text]);
@@ -123,7 +128,7 @@ export async function askToEvacuate(name) {
   ask({
     title: `Empty ${name}?`,
     text: "It gets no new VMs, and moves its own away. They return when you restore it. You can close this page meanwhile.",
-    lines: vms.length ? linesOf(await planAll(vms, {})) : undefined,
+    lines: vms.length ? linesOf(await planAll(automaticFirst(vms), {})) : undefined,
     fields: [{ name: "restart", kind: "check", label: "Restart the guests that cannot move live" }],
     submit: `Empty ${name}`,
     run: ({ restart }) => send("POST", `/nodes/${name}/evacuate${query({ restart: restart && "true" })}`),

@@ -91,18 +91,21 @@ export async function read(path) {
  * @param {object} [options]
  * @param {string} [options.vmId] needed if the id of the VM is in the body or the query
  * @param {(text: string) => void} [options.onWarning] replaces the task strip, and also gets the warning of a dry run
+ * @param {{planned?: string}} [options.series] dry runs that share this object count the VMs of the earlier ones
  */
-export async function send(method, path, body, { vmId = vmIdIn(path), onWarning } = {}) {
+export async function send(method, path, body, { vmId = vmIdIn(path), onWarning, series } = {}) {
   const isDryRun = path.includes("dry_run=true");
   /** @type {Record<string, string>} */
   const headers = {};
   if (!isDryRun) headers["idempotency-key"] = crypto.randomUUID();
+  if (series?.planned) headers["waifu-planned"] = series.planned;
   if (body) headers["content-type"] = "application/json";
   for (let attempt = 1; ; attempt++) {
     try {
       const response = await request(path, { method, headers, body: body && JSON.stringify(body) }, vmId);
       lastWrite = Math.max(lastWrite, Number(response.headers.get("waifu-index")));
       if (!isDryRun) hooks.changed();
+      if (series) series.planned = response.headers.get("waifu-planned") ?? series.planned;
       const warning = response.headers.get("waifu-warning");
       if (warning && onWarning) onWarning(warning);
       else if (warning && !isDryRun) hooks.warned(warning, vmId, `${method} ${path}`);

@@ -9,7 +9,7 @@ use waifud_api::{
 };
 use waifud_model::{
     backup::Target,
-    backup::{Coverage, DIFFERS, VANISHED},
+    backup::{Coverage, DIFFERS, VANISHED, differs},
     scope::Scope,
 };
 
@@ -162,7 +162,7 @@ async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         let remedy = "find out who deleted them, and make new backups. Then: waifuctl backup delete --vanished";
         Finding::wrong(Check::Other, format!("backups have vanished: {names}"), "they cannot be restored", remedy)
     });
-    let differing = with_damage(|why| why == DIFFERS).map(|names| {
+    let differing = with_damage(differs).map(|names| {
         let seen = format!("backups differ from their disks where no write was reported: {names}");
         let means = "either they lack a write, or a node's storage has changed data and they have the right version";
         Finding::wrong(

@@ -2,14 +2,16 @@
 
 use crate::{
     app::App,
-    ops::place::{self, ClusterNodes},
+    ops::{
+        candidates::{self, Need},
+        place,
+    },
     problem::Failure,
 };
 use waifud_model::{
     failover::{FailoverPolicy, NODES_MIN},
     hardware::{CardMacs, CpuModel},
     ids::VmId,
-    level,
     name::{NodeName, PoolName},
     node::Arch,
     placement::{Decision, Request},
@@ -89,6 +91,7 @@ pub(super) async fn choose(
     }
     if let (None, Some(preferred)) = (&wishes.node, &wishes.preferred)
         && let Ok(decision) = attempt(app, &spec, wishes, Some(preferred)).await
+        && !app.observer.is_libvirt_down(decision.node)
     {
         return Ok((spec, decision));
     }
@@ -115,10 +118,8 @@ pub(super) async fn choose(
 }
 
 async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeName>) -> Result<Decision, Failure> {
-    let nodes = app.consensus.read(ClusterNodes::read).await?;
-    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
-    nodes.fit_to(app, &mut candidates, spec, wishes.replaces).await?;
-    place::count_at_level(&mut candidates, level::SECOND, wishes.starts);
+    let need = Need { starts: wishes.starts, replaces: wishes.replaces, ..Need::default() };
+    let (mut candidates, _) = candidates::all(app, spec, need).await?;
     let mut bridges = spec.hardware.bridges.clone();
     // On its own node, an imported VM may stay on bridges that the node does not offer.
     if pin.is_some() && pin == wishes.preferred.as_ref() {

@@ -205,7 +205,12 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
                 old.name
             ));
         }
-        let power = if old.desired == Desired::Stopped { "" } else { "its power is cut, and " };
+        let power = match old.desired {
+            Desired::Stopped => "",
+            _ if !app.observer.is_libvirt_down(old.node) => "its power is cut, and ",
+            _ if moves => "it is cut off the network, and switched off when its libvirt is back; ",
+            _ => "it runs until its libvirt is back, and ",
+        };
         notes.push(format!("{renamed} keeps the snapshots; {power}its labels and schedules go to the restored VM"));
     }
     Ok(Plan { backup, command, vm, node: decision.name, notes })

@@ -128,7 +128,14 @@ impl DirPool {
         avoided.extend(failed.iter().flat_map(|merge| [merge.top.clone(), merge.base.clone()]));
         on_thread(&self.files(vm), move |files| {
             files.collect_garbage()?;
-            let next = files.change(|tree| Ok(tree.begin_merge(|name| avoided.contains(&files.path(name)))))?;
+            let next = files.change(|tree| {
+                // A file that is lost can never be merged. That is a failure only if a disk needs it.
+                let used: BTreeSet<_> = tree.disks.values().flat_map(|top| tree.chain(top)).collect();
+                let others =
+                    tree.files.keys().filter(|name| !used.contains(name.as_str())).map(|name| files.path(name));
+                avoided.extend(others.filter(|path| !path.exists()));
+                Ok(tree.begin_merge(|name| avoided.contains(&files.path(name))))
+            })?;
             Ok(next.map(|(top, base)| (files.path(&top), files.path(&base))))
         })
         .await

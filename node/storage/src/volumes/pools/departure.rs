@@ -40,7 +40,7 @@ pub struct Departure {
     pub at: Timestamp,
     /// See [`Deleted::run_time`](crate::volumes::Deleted::run_time).
     pub run_time: u64,
-    /// Snapshots were left behind, so only a user may delete it.
+    /// Snapshots were left behind, by a move or a failover, so only a user may delete it.
     pub has_snapshots: bool,
 }
 
@@ -54,10 +54,10 @@ impl Departure {
 
 pub(super) fn departures_in(default_pool: &Path) -> Result<Vec<Departure>> {
     let dir = &default_pool.join(MOVED);
-    let read = |name: &String| std::fs::read(dir.join(name)).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    let remedy = "delete it, and the old copy of a VM that has the same name below moved in the pools";
     let names = names_in(dir)?;
     let records = names.iter().filter(|name| name.strip_suffix(".json").is_some_and(|id| id.parse::<TaskId>().is_ok()));
-    records.filter_map(|name| files::if_exists(read(name)).map_err(at("read", dir)).transpose()).collect()
+    records.filter_map(|name| files::read_json(&dir.join(name), remedy).map_err(at("read", dir)).transpose()).collect()
 }
 
 impl Pools {

@@ -99,7 +99,7 @@ impl Pools {
 
     /// A file in the default pool that ends with its last descriptor, if the pool has room for `length` bytes.
     pub async fn unnamed_file(&self, length: ByteSize) -> std::result::Result<std::fs::File, VolumeError> {
-        let status = self.status(&PoolName::default()).await?;
+        let status = self.after_moves(&PoolName::default(), None).await?;
         status.check_room(length)?;
         let dir = PathBuf::from(status.settings.place);
         on_thread(&dir, |dir| tempfile::tempfile_in(dir).map_err(at("write a file in", dir))).await
@@ -122,7 +122,7 @@ impl Pools {
             let file = files.get_mut(disk).filter(|file| offset.saturating_add(length) <= file.disk.length);
             let file = file.ok_or_else(|| DiskImportError::Upload(io::Error::other("a block is outside the files")))?;
             if file.allowance < length {
-                self.status(&file.pool).await?.check_room(ByteSize::bytes(length))?;
+                self.after_moves(&file.pool, None).await?.check_room(ByteSize::bytes(length))?;
                 file.allowance = CHECK_EVERY;
             }
             file.allowance = file.allowance.saturating_sub(length);
@@ -158,7 +158,7 @@ impl Pools {
     async fn convert_all(&self, vm: VmId, files: Vec<(ByteSize, Received<'_>)>) -> Result<()> {
         let mut created = Vec::new();
         for (data, Received { disk, file, .. }) in files {
-            self.status(&disk.pool).await?.check_room(data)?;
+            self.after_moves(&disk.pool, None).await?.check_room(data)?;
             let pool = self.pool(&disk.pool).await?;
             let volume = pool.create(vm, &disk.which, Origin::Zeros, disk.size.as_bytes()).await?;
             self.note_place(vm, &disk.which, &disk.pool).await?;

@@ -154,7 +154,8 @@ impl Pools {
     }
 
     /// The images that files in the pools and the files `named` depend on. An unavailable pool may need any image.
-    pub async fn dependents(&self, named: BTreeSet<PathBuf>) -> Result<Dependents> {
+    pub async fn dependents(&self, mut named: BTreeSet<PathBuf>) -> Result<Dependents> {
+        named.extend(self.held_images().into_iter().filter(|image| image.exists()));
         let mut found = on_thread(&(), move |()| Ok(Dependents::of(named))).await?;
         for (watched, status) in self.all.values().zip(self.statuses().await) {
             match watched.pool.directory().map(|dir| status.available().map(|_| dir)) {

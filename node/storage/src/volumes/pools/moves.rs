@@ -63,7 +63,7 @@ impl Pools {
         let is_same = |other: &Which| other.name() == which.name();
         let disks = self.inventory().await?.into_iter().filter(|disk| disk.vm == vm && disk.which.iter().any(is_same));
         let used = disks.map(|disk| disk.size).max().unwrap_or_default();
-        self.status(pool).await?.check_room(used.min(ByteSize::bytes(size)))
+        self.after_moves(pool, None).await?.check_room(used.min(ByteSize::bytes(size)))
     }
 
     /// Copies the data of a guest that is off.

@@ -180,6 +180,17 @@ impl Pools {
     pub async fn step_back(&self, vm: VmId, saved: &[Which], replica: TaskId) -> Result<()> {
         self.set_replica(vm, replica).await?;
         self.leave_others(vm, saved).await?;
+        // These were lost, which may have been the reason for the failover. If one returns, it is listed as unclaimed.
+        for (which, pool) in self.places(vm).await?.iter().filter(|(which, _)| !saved.contains(which)) {
+            let pool = self.pool(pool).await?;
+            let contents = pool.contents(vm).await?;
+            if contents.missing.contains_key(which) {
+                pool.remove(Area::Live, vm, which).await?;
+            }
+            if !contents.disks.contains_key(which) {
+                self.keep_disk(vm, which).await?;
+            }
+        }
         // The root disk goes last, because it shows that this is not done.
         for which in saved.iter().rev() {
             self.remove_cover(vm, which).await?;

@@ -7,12 +7,15 @@ use crate::volumes::{
     rbd::RbdPool,
     work::{Result, on_thread},
 };
+use futures::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    time::Duration,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use waifud_model::{
+    failover::FenceRights,
     ids::{NodeId, TaskId, VmId},
     name::PoolName,
     storage::DiskSet,
@@ -23,6 +26,8 @@ use waifud_model::{
 const WHOLE: &str = "whole";
 /// The note with the UEFI variables of the guest. Those of a snapshot have its id.
 const VARIABLES: &str = "variables";
+/// Ceph denies a right at once, and takes a second or more to use one.
+const TRIED_WITHIN: Duration = Duration::from_secs(5);
 
 /// What Ceph says about a VM of another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -198,6 +203,29 @@ impl Pools {
             pool.register(vm, open).await?;
         }
         Ok(())
+    }
+
+    /// Renews the fence against the guests that failovers have replaced. Returns whether it had been lifted.
+    pub async fn block_again(&self, vm: &Vm) -> Result<bool> {
+        let mut was_lifted = false;
+        for (_, pool) in self.shared_of(vm).await?.into_iter().filter(|_| vm.moves.epoch > 0) {
+            was_lifted |= pool.block_again(vm.id, vm.moves.epoch).await?;
+        }
+        Ok(was_lifted)
+    }
+
+    /// Which right Ceph denies this node in one of these pools, and the remedy. None if Ceph does not answer soon.
+    pub async fn missing_right(
+        &self,
+        is_meant: impl Fn(&PoolName) -> bool,
+        rights: FenceRights,
+    ) -> Option<(String, String)> {
+        let attempt = async |(name, pool): (&PoolName, &RbdPool)| {
+            self.status(name).await.ok()?;
+            timeout(TRIED_WITHIN, pool.missing_right(rights)).await.ok()?
+        };
+        let attempts: Vec<_> = self.all_shared().filter(|(name, _)| is_meant(name)).map(attempt).collect();
+        join_all(attempts).await.into_iter().flatten().next()
     }
 
     /// The first of a VM's disks on Ceph that is in danger. `open` are those that its guest has open.

@@ -51,6 +51,8 @@ pub struct PoolStatus {
     pub chains_snapshots: bool,
     /// Whether it is a directory that another node or pool uses too.
     pub is_shared: bool,
+    /// Whether it reads but does not write.
+    pub is_stuck: bool,
 }
 
 impl PoolStatus {
@@ -62,6 +64,9 @@ impl PoolStatus {
 
     /// Checks that the reserve stays free if `more` is written.
     pub fn check_room(&self, more: ByteSize) -> Result<()> {
+        if let Some(why) = self.problem.clone().filter(|_| self.is_stuck) {
+            return Err(VolumeError::Unavailable { pool: self.settings.name.clone(), why });
+        }
         if self.room.free >= self.reserve() + more {
             return Ok(());
         }
@@ -146,6 +151,7 @@ impl WatchedPool {
             room: Room { free: ByteSize::ZERO, all: ByteSize::ZERO },
             chains_snapshots: false,
             is_shared: false,
+            is_stuck: false,
         }
     }
 
@@ -185,7 +191,7 @@ impl WatchedPool {
             Standing::Foreign(why) => return Ok(self.unavailable(why)),
         };
         let is_shared = shared.is_some();
-        let Examined { id, room, warning, .. } = found;
+        let Examined { id, room, warning, without_quota, is_stuck, .. } = found;
         let warning = shared.or(warning);
         if before == PoolHealth::Unavailable {
             self.open(known.is_none().then(|| id.clone())).await?;
@@ -194,8 +200,8 @@ impl WatchedPool {
         // Guests continue only with more room than they were paused at, so that they are not paused again at once.
         let least = if before == PoolHealth::Full { reserve / 4 * 3 } else { reserve / 2 };
         let health = match room.free.as_bytes() {
-            free if free < least => PoolHealth::Full,
-            free if free < reserve => PoolHealth::Low,
+            _ if without_quota.unwrap_or(room.free).as_bytes() < least => PoolHealth::Full,
+            free if free < reserve || is_stuck => PoolHealth::Low,
             _ if warning.is_some() => PoolHealth::Degraded,
             _ => PoolHealth::Ok,
         };
@@ -208,6 +214,7 @@ impl WatchedPool {
             room,
             chains_snapshots,
             is_shared,
+            is_stuck,
         })
     }
 

@@ -89,7 +89,7 @@ impl Pools {
         vm: VmId,
         (pool, size): (&PoolName, ByteSize),
     ) -> Result<()> {
-        self.status(pool).await?.check_room(used.min(size))?;
+        self.after_moves(pool, None).await?.check_room(used.min(size))?;
         let volume = self.create(vm, &Which::Root(1), None, size.as_bytes(), pool).await?;
         self.default.tool.copy(vm, &disk.source, &volume).await
     }

@@ -67,9 +67,21 @@ pub(super) struct Programs {
     turns: Semaphore,
 }
 
+const NEW_KEY: &str =
+    "this client of Ceph cannot read a key of the type aes256k; use one of the type aes, or a newer client (ceph.md)";
+
 impl Programs {
     pub(super) fn new(pool: String, access: CephAccess) -> Self {
         Self { pool, access, turns: Semaphore::new(AT_ONCE) }
+    }
+
+    /// A key begins with the number of its type. In base64, that is `AQ` for `aes`, and `Ag` for `aes256k`.
+    async fn has_new_key(&self) -> bool {
+        let keyring = tokio::fs::read_to_string(&self.access.keyring).await.unwrap_or_default();
+        keyring
+            .lines()
+            .filter_map(|line| line.split_once('='))
+            .any(|(name, key)| name.trim() == "key" && key.trim().starts_with("Ag"))
     }
 
     async fn output(&self, command: &[&str], input: &[u8]) -> std::io::Result<std::process::Output> {
@@ -114,6 +126,11 @@ impl Client for Programs {
             Ok(Ok(output)) if output.status.success() => return Ok(output.stdout),
             // It has printed hundreds of lines of its log.
             Ok(Ok(output)) if output.status.code().is_none() => format!("it crashed ({}); try again", output.status),
+            Ok(Ok(output))
+                if String::from_utf8_lossy(&output.stderr).contains("Malformed input") && self.has_new_key().await =>
+            {
+                NEW_KEY.to_owned()
+            }
             Ok(Ok(output)) => reason(&String::from_utf8_lossy(&output.stderr)),
             Ok(Err(error)) => format!("{error}; is ceph-common installed?"),
             Err(_) => "it did not end in time".to_owned(),
@@ -126,7 +143,12 @@ impl Client for Programs {
 fn reason(errors: &str) -> String {
     let own: Vec<_> = errors.lines().filter(|line| !line.is_empty() && !line.starts_with(char::is_numeric)).collect();
     let hint = match errors {
-        _ if errors.contains("timed out") => "; Ceph does not answer: see ceph status, and the network to it",
+        _ if errors.contains("timed out") => {
+            "; Ceph does not answer, or takes no writes: see ceph status, and the network to it"
+        }
+        _ if errors.contains("EACCES") => {
+            "; the pool's key lacks a right, such as that to change the blocklist (ceph.md)"
+        }
         _ if errors.contains("keyring") || errors.contains("not permitted") || errors.contains("ermission denied") => {
             "; check the pool's user and keyring (ceph.md)"
         }

@@ -23,18 +23,10 @@ use super::{
     names::{Image, LIVE},
     watchers::{nearest, refuse_twins},
 };
-use crate::volumes::{
-    VolumeError, Which,
-    error::at,
-    pool::Area,
-    work::{Result, on_thread},
-};
+use crate::volumes::{VolumeError, Which, pool::Area, work::Result};
 use futures::future::try_join_all;
 use serde::Deserialize;
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, path::PathBuf};
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     mutex::lock,
@@ -154,7 +146,26 @@ impl RbdPool {
         images.retain(|image| image.node == self.node);
         let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
         let register = self.shut_out(vm, epoch, &images).await?;
-        self.remove_keys(vm, register.iter().filter(|entry| entry.client.is_some())).await
+        let is_over = |entry: &&Entry| entry.client.is_some() && self.replaced_client(entry, epoch).is_none();
+        self.remove_keys(vm, register.iter().filter(is_over)).await
+    }
+
+    /// The client of a guest that a failover has replaced. It may only be frozen, so it stays in the register.
+    fn replaced_client(&self, entry: &Entry, epoch: u32) -> Option<String> {
+        entry.client.clone().filter(|(node, _)| entry.epoch < epoch && *node != self.node).map(|(_, address)| address)
+    }
+
+    /// Puts such clients on the blocklist again. Returns whether one was missing there.
+    pub(in crate::volumes) async fn block_again(&self, vm: VmId, epoch: u32) -> Result<bool> {
+        let register = self.entries(vm).await?;
+        let present = clients_in(&register, epoch);
+        // Otherwise no guest has started since the failover, and the fence is still to come.
+        if present.is_empty() {
+            return Ok(false);
+        }
+        // A replaced node that registers late may have taken the new guest's client for its own.
+        let replaced = register.iter().filter_map(|entry| self.replaced_client(entry, epoch));
+        self.block(replaced.filter(|address| present.iter().all(|(_, own)| own != address)).collect()).await
     }
 
     /// Blocks the watchers and lockers of these images, and the registered clients of other nodes. Returns the register.
@@ -179,14 +190,15 @@ impl RbdPool {
         Ok(register)
     }
 
-    async fn block(&self, addresses: BTreeSet<String>) -> Result<()> {
+    /// Returns whether it had to add an entry.
+    async fn block(&self, addresses: BTreeSet<String>) -> Result<bool> {
         const BLOCKLIST: [&str; 3] = ["ceph", "osd", "blocklist"];
         let blocklist = async |more: &[&str]| self.text(&[&BLOCKLIST, more].concat()).await;
         if addresses.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         let far = 1970 + SystemClock.now().0 / YEAR_MS + 2;
-        for _ in 0..3 {
+        for attempt in 0..3 {
             // Ceph 16 prints no valid JSON for this.
             let list = blocklist(&["ls"]).await?;
             let year = |address: &str| {
@@ -195,7 +207,7 @@ impl RbdPool {
             };
             let short: Vec<_> = addresses.iter().filter(|address| year(address) < Some(far)).collect();
             if short.is_empty() {
-                return Ok(());
+                return Ok(attempt > 0);
             }
             let renew = async |address: &&String| {
                 // A second entry says that it has replaced the first, but has not. librbd adds entries of one hour.
@@ -316,14 +328,10 @@ impl RbdPool {
         register.sort_by_key(|entry| (entry.note.clone(), std::cmp::Reverse(entry.epoch)));
         register.dedup_by(|older, newer| older.note == newer.note);
         let read = async |(name, key): (String, String)| {
-            let file =
-                on_thread(&(), |()| tempfile::NamedTempFile::new().map_err(at("create a file in", Path::new("/tmp"))));
-            let file = file.await?.into_temp_path();
-            let command = ["rados", "getomapval", &object_of(vm), &key, &file.to_string_lossy()];
-            self.text(&command).await?;
-            let stored = on_thread(&file.to_path_buf(), |file| std::fs::read(file).map_err(at("read", file))).await?;
-            let (length, used) =
-                stored.split_first_chunk().ok_or_else(|| failed(&command, format!("{key} is cut off")))?;
+            let stored = self.value(&object_of(vm), &key).await?;
+            let (length, used) = stored
+                .split_first_chunk()
+                .ok_or_else(|| failed(&["rados", "getomapval"], format!("{key} is cut off")))?;
             let mut content = used.to_vec();
             content.resize(u64::from_be_bytes(*length).min(1 << 28) as usize, 0);
             Ok((name, content))

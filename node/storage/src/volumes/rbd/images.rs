@@ -1,23 +1,25 @@
-//! Lists, creates and deletes the images of a pool.
+//! Lists and creates the images of a pool.
 //!
 //! Each command starts a process, and hangs with Ceph. So what was read is remembered until this node changes it, and a VM
 //! without images here costs no command.
 
 use super::{
     RbdPool,
-    client::{failed, if_exists},
+    client::failed,
     names::{Image, LIVE, Shelf},
 };
 use crate::volumes::{
     Snapshot, VolumeError, Which,
+    error::at,
     pool::Area,
-    work::{Result, crash_point, unique},
+    work::{Result, crash_point, on_thread},
 };
 use futures::future::try_join_all;
 use serde::{Deserialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
+    path::Path,
     sync::Mutex,
 };
 use tokio::time::Instant;
@@ -40,6 +42,10 @@ pub(super) struct Memory {
     /// When the last list was asked for.
     listed: u64,
     pub(super) heard: Option<Instant>,
+    /// The last test of a write has failed.
+    pub(super) is_stuck: bool,
+    /// A test has added an entry to the blocklist.
+    pub(super) has_blocked: bool,
     /// Templates and the trash have no VM.
     pub(super) images: BTreeMap<Option<VmId>, Vec<Image>>,
     changed: BTreeMap<VmId, u64>,
@@ -89,7 +95,7 @@ pub(super) fn part_name(id: SnapshotId) -> String {
     format!("{OURS}{id}")
 }
 
-fn cannot_open(error: &VolumeError) -> bool {
+pub(super) fn cannot_open(error: &VolumeError) -> bool {
     matches!(error, VolumeError::Ceph { message, .. } if message.contains("error opening image"))
 }
 
@@ -117,7 +123,36 @@ impl RbdPool {
     pub(super) async fn change(&self, vm: VmId, command: &[&str]) -> Result<()> {
         crash_point(vm)?;
         let _changing = Changing(&self.memory, vm);
-        self.text(&[&["rbd"], command].concat()).await.map(drop)
+        let command = [&["rbd"], command].concat();
+        self.text(&command)
+            .await
+            .map(drop)
+            .map_err(|error| if self.is_stuck() { failed(&command, self.why_stuck()) } else { error })
+    }
+
+    /// A value in the map of an object. `rados` prints only a hex dump of it.
+    pub(super) async fn value(&self, object: &str, key: &str) -> Result<Vec<u8>> {
+        let file =
+            on_thread(&(), |()| tempfile::NamedTempFile::new().map_err(at("create a file in", Path::new("/tmp"))));
+        let file = file.await?.into_temp_path();
+        self.text(&["rados", "getomapval", object, key, &file.to_string_lossy()]).await?;
+        on_thread(&file.to_path_buf(), |file| std::fs::read(file).map_err(at("read", file))).await
+    }
+
+    /// `rbd image-meta list` opens its image for writing, so in a full pool this reads the image's header instead.
+    async fn metadata(&self, image: &str) -> Result<BTreeMap<String, String>> {
+        if !self.is_stuck() {
+            return self.json(&["rbd", "image-meta", "list", image]).await;
+        }
+        let info: serde_json::Value = self.json(&["rbd", "info", image]).await?;
+        let header = format!("rbd_header.{}", info["id"].as_str().unwrap_or_default());
+        let mut found = BTreeMap::new();
+        for key in self.text(&["rados", "listomapkeys", &header]).await?.lines() {
+            if let Some(name) = key.strip_prefix("metadata_") {
+                found.insert(name.to_owned(), String::from_utf8_lossy(&self.value(&header, key).await?).into_owned());
+            }
+        }
+        Ok(found)
     }
 
     /// Reads the names of all images again. Only this list counts: an interrupted rename leaves two names that can be opened.
@@ -199,11 +234,10 @@ impl RbdPool {
         };
         let mut parts: Vec<Part> = self.json(&["rbd", "snap", "ls", &name]).await?;
         if !parts.is_empty() {
-            let command = ["rbd", "image-meta", "list", &name];
-            let descriptions: BTreeMap<String, String> = self.json(&command).await?;
+            let descriptions = self.metadata(&name).await?;
             for part in &mut parts {
                 let parsed = descriptions.get(&part.name).map(|text| serde_json::from_str(text)).transpose();
-                part.of = parsed.map_err(|error| failed(&command, format!("{}: {error}", part.name)))?;
+                part.of = parsed.map_err(|error| failed(&["rbd", "image-meta"], format!("{}: {error}", part.name)))?;
             }
         }
         lock(&self.memory).parts.insert(name, (began, parts.clone()));
@@ -317,60 +351,6 @@ impl RbdPool {
         let reading = (memory.now(), used);
         memory.used.insert(image.content.clone(), reading);
         Ok(())
-    }
-
-    /// Makes an image one of which only the snapshots count.
-    pub(super) async fn retire(&self, vm: VmId, image: &Image) -> Result<()> {
-        let old = Image { content: format!("{}+{}", image.content, unique()), ..image.on(image.shelf) };
-        self.give_name(vm, image, &old).await
-    }
-
-    /// Deletes the retired images of a VM that no snapshot needs any more.
-    pub(super) async fn discard_retired(&self, shelf: Shelf, vm: VmId) -> Result<()> {
-        let mut unneeded = Vec::new();
-        for image in self.own(shelf, Some(vm)).await?.into_iter().filter(|image| image.disk().is_none()) {
-            unneeded.extend(self.parts(vm, &image).await?.iter().all(|part| part.of.is_none()).then_some(image));
-        }
-        self.discard(vm, &unneeded).await
-    }
-
-    /// Deletes images. Each leaves its VM in one step, because freeing its objects may take minutes.
-    pub(super) async fn discard(&self, vm: VmId, images: &[Image]) -> Result<()> {
-        let mut trash = Vec::new();
-        for image in images {
-            trash.push(image.on(Shelf::Trash));
-            self.give_name(vm, image, &trash[trash.len() - 1]).await?;
-        }
-        if !images.is_empty() && self.list().await.map(|()| !lock(&self.memory).images.contains_key(&Some(vm)))? {
-            if_exists(self.text(&["rados", "rm", &super::fence::object_of(vm)]).await)?;
-            self.forget(vm);
-        }
-        let _beside_others = self.trash.read().await;
-        try_join_all(trash.iter().map(|image| self.destroy(image))).await.map(drop)
-    }
-
-    /// Destroys an image of the trash, or returns the snapshots of other programs that prevent this. With clones, it stays
-    /// in Ceph's own trash until the last of them is gone.
-    pub(super) async fn destroy(&self, image: &Image) -> Result<Vec<String>> {
-        let name = image.to_string();
-        // An image whose removal was interrupted is still listed, but cannot be opened.
-        let parts: Vec<Part> = match self.json(&["rbd", "snap", "ls", &name]).await {
-            Err(error) if cannot_open(&error) => Vec::new(),
-            parts => parts?,
-        };
-        let (ours, foreign): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.name.starts_with(OURS));
-        for part in ours {
-            self.text(&["rbd", "snap", "rm", "--no-progress", &format!("{name}@{}", part.name)]).await?;
-        }
-        if foreign.is_empty() {
-            match self.text(&["rbd", "rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove=true", &name]).await {
-                // The watch of a killed program lasts half a minute, so the next sweep succeeds.
-                Err(VolumeError::Ceph { message, .. }) if message.contains("still has watchers") => {}
-                Err(VolumeError::Ceph { message, .. }) if message.contains("(2) No such file") => {}
-                other => drop(other?),
-            }
-        }
-        Ok(foreign.iter().map(|part| format!("{}@{}", self.spec(image), part.name)).collect())
     }
 }
 

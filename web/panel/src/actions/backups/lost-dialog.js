@@ -40,12 +40,12 @@ export async function askToRestoreLost(node) {
   ask({
     title: `${title}?`,
     text: `Each is restored on another node from its newest backup, without anything that was written later. The VMs on ${node} are renamed and keep their disks; they are switched off when it is back. Keep this browser tab open until the last restore has begun.${missing}`,
-    fields: lost.map(({ vm = "", newest, lost: why = "" }, index) => ({
+    fields: lost.map(({ vm = "", newest, passed_over, lost: why = "" }, index) => ({
       name: `vm-${index}`,
       kind: "check",
       label: vm,
       value: "yes",
-      hint: `${sentence(why)} Its backup was made ${newest && madeAt(newest, store.now)}.`,
+      hint: `${sentence(why)} Its backup was made ${newest && madeAt(newest, store.now)}.${passed_over ? ` ${sentence(passed_over)}` : ""}`,
     })),
     submit: "Restore the chosen VMs",
     risk: true,

@@ -1,0 +1,75 @@
+//! Finds out what Ceph would refuse later: how much room the pool has, whether it takes writes, and whether the key can fence.
+
+use super::{RbdPool, client::failed};
+use crate::{
+    room::Room,
+    volumes::{VolumeError, pool::Examined, work::Result},
+};
+use waifud_common::mutex::lock;
+use waifud_model::{failover::FenceRights, size::ByteSize};
+
+/// An address for documentation (RFC 5737), with a nonce, so that it stands for no whole host.
+const NO_CLIENT: &str = "198.51.100.255:0/1";
+
+fn says(error: &VolumeError, words: &str) -> bool {
+    matches!(error, VolumeError::Ceph { message, .. } if message.contains(words))
+}
+
+impl RbdPool {
+    /// Without the id and the mark.
+    pub(super) async fn health(&self) -> Result<Examined> {
+        let command = ["ceph", "df", "detail"];
+        let report: serde_json::Value = self.json(&command).await?;
+        let ours = report["pools"].as_array().into_iter().flatten().find(|pool| pool["name"] == *self.pool);
+        let bytes = |name| ours.and_then(|pool| pool["stats"][name].as_u64()).unwrap_or_default();
+        let [used, free, quota] = ["stored", "max_avail", "quota_bytes"].map(bytes).map(ByteSize::bytes);
+        if used + free == ByteSize::ZERO {
+            return Err(failed(&command, "it reports no space for the pool; is a manager running?".to_owned()));
+        }
+        let all = if quota == ByteSize::ZERO { used + free } else { quota.min(used + free) };
+        // Any write would do as a test. This one also lets `rbd rm` work in a full pool, which cannot create that object.
+        // Its deadline is short, because a node that has not heard Ceph for 20 seconds may silence its guests.
+        let written = self.text(&["rados", "create", "rbd_trash", "--rados-osd-op-timeout=5"]).await;
+        let is_stuck = written.is_err_and(|error| says(&error, "error creating") && !says(&error, "(17) File exists"));
+        lock(&self.memory).is_stuck = is_stuck;
+        let room = Room { free: if is_stuck { ByteSize::ZERO } else { all.saturating_sub(used) }, all };
+        let warning = is_stuck.then(|| self.why_stuck());
+        Ok(Examined { room, warning, without_quota: Some(free), is_stuck, ..Examined::default() })
+    }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        lock(&self.memory).is_stuck
+    }
+
+    pub(super) fn why_stuck(&self) -> String {
+        format!(
+            "Ceph takes no writes in {0}; ceph health detail says why. If it is full, raise its quota (ceph osd pool set-quota {0} \
+             max_bytes SIZE), or free space: waifuctl delete VM --now, snapshot delete and disk delete still work",
+            self.pool
+        )
+    }
+
+    /// What Ceph denies, and the remedy. Other errors say nothing about the key, and the pool's health shows them.
+    pub(in crate::volumes) async fn missing_right(&self, rights: FenceRights) -> Option<(String, String)> {
+        let attempt = async {
+            // Each entry makes all of Ceph's daemons read a new map. Removing one that is absent changes nothing.
+            if rights == FenceRights::Block || !lock(&self.memory).has_blocked {
+                self.text(&["ceph", "osd", "blocklist", "add", NO_CLIENT, "1"]).await?;
+                lock(&self.memory).has_blocked = true;
+            }
+            if rights == FenceRights::All {
+                self.text(&["ceph", "osd", "blocklist", "rm", NO_CLIENT]).await?;
+            }
+            Ok(())
+        };
+        let Self { pool, access, .. } = self;
+        let user = &access.user;
+        attempt.await.is_err_and(|error| says(&error, "EACCES")).then(|| (
+            format!("the key client.{user} may not change Ceph's blocklist, with which a failover shuts the old guest out"),
+            format!(
+                "as Ceph's administrator (ceph.md): ceph auth caps client.{user} \
+                 mon 'profile rbd, allow command \"osd blocklist\" with blocklistop=rm' osd 'profile rbd pool={pool}'"
+            ),
+        ))
+    }
+}

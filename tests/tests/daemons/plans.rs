@@ -1,0 +1,39 @@
+//! A dry run plans what its command then does.
+
+use super::{
+    lines::{ctl, refused},
+    support::three_with_template,
+};
+use anyhow::Result;
+use waifud_api::migration::MigrationPlan;
+use waifud_tests::cluster::wait;
+
+const CREATE: &str = "create -t disk -m 64M -d 16M --no-start --spread app";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_count_earlier_vms_and_keep_groups_apart() -> Result<()> {
+    let cluster = &three_with_template().await?;
+    let plans = |line: &str| -> Result<Vec<MigrationPlan>> {
+        let line = format!("{line} --dry-run -o json");
+        Ok(serde_json::from_slice(&cluster.waifuctl(1, &Vec::from_iter(line.split(' ')))?.stdout)?)
+    };
+    let planned = ctl(cluster, &format!("{CREATE} -l app=db -n db --count 3 --dry-run"))?;
+    assert!((1..=3).all(|node| planned.contains(&format!("would go to n{node}"))), "{planned}");
+
+    ctl(cluster, &format!("{CREATE} -l app=db -n db --count 2 -N n1"))?;
+    let planned = plans("node evacuate n1")?;
+    assert_ne!(planned[0].to, planned[1].to);
+    ctl(cluster, "node evacuate n1 --yes")?;
+    for plan in &planned {
+        assert_eq!(Some(cluster.client(1).vm(&plan.vm).await?.value.node), plan.to);
+    }
+
+    ctl(cluster, "node uncordon n1")?;
+    let other = cluster.client(1).vm(&"db-2".parse()?).await?.value.node;
+    assert!(ctl(cluster, &format!("replicate db-1 --to {other}"))?.contains("another VM with the label app=db"));
+    assert_eq!(plans("migrate db-1")?[0].to, Some("n1".parse()?));
+
+    wait("the replica", async || ctl(cluster, "failover db-1 --dry-run").ok()).await?;
+    ctl(cluster, &format!("node cordon {other}"))?;
+    wait("the refusal", async || refused(cluster, "failover db-1 --dry-run", "cordoned").ok()).await
+}
