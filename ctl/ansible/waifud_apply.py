@@ -21,6 +21,11 @@ options:
 """
 
 
+class QuietModule(AnsibleModule):
+    def log(self, *_, **__):
+        """Ansible would write the documents, with their user-data, to the system's log."""
+
+
 def diff(step):
     name = f"{step['kind']}/{step['name']}"
     before, after = ({field["field"]: field[side] for field in step.get("fields", []) if side in field} for side in ("old", "new"))
@@ -29,7 +34,7 @@ def diff(step):
 
 def main():
     options = {"documents": {"type": "list", "elements": "dict", "required": True}, "prune": {"type": "dict"}}
-    module = AnsibleModule(options, supports_check_mode=True)
+    module = QuietModule(options, supports_check_mode=True)
     command = [module.get_bin_path("waifuctl", required=True), "apply", "--file=-", "--output=json", "--yes"]
     labels = [f"--label={key}={value}" for key, value in (module.params["prune"] or {}).items()]
     command += ["--prune", *labels] if labels else []
@@ -38,6 +43,8 @@ def main():
     steps = json.loads(output or "[]")
     changes = [step for step in steps if step["action"] != "unchanged" and "error" not in step and "why" not in step]
     result = {"changed": bool(changes), "steps": steps, "diff": [diff(step) for step in changes]}
+    # By default, Ansible adds the arguments to the result, which it prints and logs with -vvv.
+    result["invocation"] = {"module_args": {"prune": module.params["prune"]}}
     if status != 0:
         reasons = [why for step in steps for why in step.get("why", [])]
         module.fail_json(msg="; ".join(reasons) or errors.strip(), rc=status, **result)

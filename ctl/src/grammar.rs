@@ -4,6 +4,7 @@
 use crate::commands::{Selection, VmWord};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use std::any::TypeId;
+use std::ffi::OsString;
 use waifud_model::{labels::Label, name::VmName};
 
 /// Commands with one meaning. Each answers to the other words, unless a command beside it has that name.
@@ -83,6 +84,21 @@ pub(crate) fn selection(tree: &Command, matches: &ArgMatches) -> Option<Selectio
 fn repeated_argument(command: &Command) -> Option<clap::Id> {
     command.get_arguments().find(|arg| arg.get_id() == LABELS)?;
     Some(command.get_positionals().next()?.get_id().clone())
+}
+
+/// Splits the `VM@NAME` of `snapshot restore`, `keep` and `delete` into the two words that they take.
+pub(crate) fn with_snapshot_apart(args: Vec<OsString>) -> Vec<OsString> {
+    let is_valid = |args: &Vec<OsString>| crate::cli::Cli::tree().try_get_matches_from(args).is_ok();
+    let is_verb =
+        |pair: &[OsString]| pair[0] == "snapshot" && ["restore", "keep", "delete"].iter().any(|verb| pair[1] == *verb);
+    if !args.windows(2).any(is_verb) || is_valid(&args) {
+        return args;
+    }
+    let split_at = |at: usize| {
+        let (vm, name) = args[at].to_str()?.split_once('@')?;
+        Some([&args[..at], &[vm.into(), name.into()], &args[at + 1..]].concat())
+    };
+    (1..args.len()).filter_map(split_at).find(is_valid).unwrap_or(args)
 }
 
 /// The tree in which such commands get this VM, whatever was typed.

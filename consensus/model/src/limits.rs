@@ -140,6 +140,12 @@ impl Usage {
         Self { disk: self.disk + size, ..self }
     }
 
+    /// The same with the memory and the disks that a replica is allocated on its node.
+    #[must_use]
+    pub fn and_replica(self, has_one: bool) -> Self {
+        if has_one { Self { memory: self.memory + self.memory, disk: self.disk + self.disk, ..self } } else { self }
+    }
+
     const fn amount(self, quantity: Quantity) -> u64 {
         match quantity {
             Quantity::Vms => self.vms,

@@ -53,9 +53,32 @@ impl View<'_> {
         before: Option<&VmSpec>,
         after: &VmSpec,
     ) -> Result<Result<(), Reject>, ReadError> {
+        self.limits_with(caller, id, before, after, false)
+    }
+
+    /// The same for a VM that gets a replica.
+    pub fn try_replica_limits(&self, caller: &Actor, vm: &Vm) -> Result<Result<(), Reject>, ReadError> {
+        self.limits_with(caller, vm.id, Some(&vm.spec), &vm.spec, true)
+    }
+
+    fn limits_with(
+        self,
+        caller: &Actor,
+        id: VmId,
+        before: Option<&VmSpec>,
+        after: &VmSpec,
+        gets_replica: bool,
+    ) -> Result<Result<(), Reject>, ReadError> {
         let Actor::Token(token) = caller else { return Ok(Ok(())) };
-        let Some(ApiToken { scope, limits: Some(limits), .. }) = self.api_token(*token)? else { return Ok(Ok(())) };
-        answer(rules::limits::allow(*self, (&scope, &limits), id, before, after, Default::default()))
+        let token = self.api_token(*token)?.filter(|token| !token.scope.is_whole());
+        let Some(ApiToken { scope, limits, .. }) = token else { return Ok(Ok(())) };
+        let had_replica = self.vm(id)?.is_some_and(|vm| vm.moves.replica.is_some());
+        let extras = rules::limits::Extras {
+            detached: Default::default(),
+            had_replica,
+            has_replica: had_replica || gets_replica,
+        };
+        answer(rules::limits::allow(self, (&scope, limits.as_ref()), id, before, after, extras))
     }
 
     /// A VM as it would be after a change, still at its old generation, and the list of changes; or why the change is

@@ -12,7 +12,7 @@ use waifud_model::{
     node::Capacity,
     reject::Reject,
     scope::Scope,
-    size::ByteSize,
+    size::{ByteSize, OptionalSize},
     storage::{DiskSet, StorageCommand},
     token::{ApiToken, Role},
     vm::{Desired, VmSpec},
@@ -197,4 +197,29 @@ fn disk_that_a_restore_detaches_counts_until_it_is_gone() {
     assert!(refused(&mut bench, add.clone()).contains("11 GiB in use"), "it outlives its VM");
     bench.by(Actor::Node(node_id(0)), Command::Storage(forget)).unwrap();
     bench.by(bearer(), add).unwrap();
+}
+
+#[test]
+fn from_level_4_a_scope_only_tightens_rates() {
+    let rates: [fn(u32) -> VmChange; 3] = [
+        |most| VmChange { disk_iops: Some(most * 100), ..VmChange::default() },
+        |most| VmChange { disk_rate: Some(OptionalSize::new(ByteSize::mib(most.into()))), ..VmChange::default() },
+        |most| VmChange { net_rate: Some(OptionalSize::new(ByteSize::mib(most.into()))), ..VmChange::default() },
+    ];
+    for rate in rates {
+        let mut bench = bench(Quota::default(), &[]);
+        bench.done(create(0, 0));
+        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(3)).unwrap();
+        for most in [10, 0] {
+            bench.by(bearer(), change(0, rate(most))).unwrap();
+        }
+        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(4)).unwrap();
+        for most in [10, 5] {
+            bench.by(bearer(), change(0, rate(most))).unwrap();
+        }
+        for most in [6, 0] {
+            assert!(refused(&mut bench, change(0, rate(most))).contains("can only lower"));
+        }
+        bench.done(change(0, rate(0)));
+    }
 }

@@ -24,7 +24,7 @@ use waifud_api::{
     exit::Exit,
     node::NodeUpdate,
     problem::ProblemCode,
-    vm::{Vm, VmCreate},
+    vm::{StatedDefaults, Vm, VmCreate},
     vm_change::VmUpdate,
 };
 use waifud_model::{digest::Blake3, name::NodeName, vm::Desired};
@@ -155,16 +155,14 @@ async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
 
 async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Result<Option<(Vm, Goal)>, Failure> {
     // The operating system brings settings with it. What the document says otherwise is put right before the first start.
-    let (has_os, starts) = (wanted.document.os.is_some(), request.start);
-    let request = &VmCreate { start: starts && !has_os, ..request.clone() };
+    let is_corrected = wanted.document.os.is_some() || wanted.document.drivers_cd == Some(None);
+    let starts = request.start;
+    let stated = StatedDefaults::among(wanted.document.machine, wanted.document.os);
+    let request = &VmCreate { start: starts && !is_corrected, ..request.clone() };
     let mut life = 0;
     let (created, vm) = loop {
-        let key = if life < LIVES { key(&("create", life, request))? } else { IdempotencyKey::random() };
-        let answer = if wanted.document.machine.is_some_and(|machine| machine.is_newest()) {
-            wait::accepted(context.client.create_vm_with_newest_machine(request, &key)).await
-        } else {
-            wait::accepted(context.client.create_vm(request, &key)).await
-        };
+        let key = if life < LIVES { key(&("create", life, request, stated))? } else { IdempotencyKey::random() };
+        let answer = wait::accepted(context.client.create_vm_stating(request, stated, &key)).await;
         let created = context.value(answer.map_err(|failure| wanted.sources.name_files(failure))?);
         // The stored answer may be about a VM that has been deleted since. Then a new key is needed.
         match context.client.vm(&created.vm.name).await {
@@ -176,7 +174,7 @@ async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Res
     };
     context.progress.done(&format!("vm {} is on {}", vm.name, vm.node), &reasons(&created.placement));
     let mut difference = compare(&wanted.document, &vm);
-    if has_os {
+    if is_corrected {
         difference.running = starts.then_some(true);
         return change(context, wanted, vm, &difference, None).await;
     }

@@ -14,7 +14,7 @@ use crate::{
     wait,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     cloud_init::{CloudInit, CloudInitQuery},
@@ -25,12 +25,12 @@ use waifud_api::{
     problem::Problem,
     replica::ReplicateQuery,
     template::{Template, TemplateVersion, VersionUpdate},
-    vm::Vm,
+    vm::{StatedDefaults, Vm, VmCreate},
     vm_change::VmUpdate,
 };
 use waifud_model::{
     labels::Label,
-    name::{TemplateName, VmName},
+    name::{Names, TemplateName, VmName},
     settings::is_blank,
     vm::Phase,
 };
@@ -43,6 +43,32 @@ const AT_ONCE: usize = 8;
 struct Coming {
     templates: BTreeSet<TemplateName>,
     node_labels: bool,
+    /// The new VMs, each with its [`Self::turn`].
+    vms: BTreeMap<VmName, usize>,
+}
+
+impl Coming {
+    /// 0, unless a VM starts after new ones. Those are created first, because a token with a scope can name no others.
+    fn turn(&self, document: &VmDocument) -> usize {
+        let awaited = document.start_after.iter().flat_map(|names| names.iter());
+        awaited.filter_map(|name| self.vms.get(name)).max().map_or(0, |turn| turn + 1)
+    }
+
+    fn add_vms(&mut self, new: &[&VmDocument]) {
+        self.vms = new.iter().map(|document| (document.name.clone(), 0)).collect();
+        // A cycle would never settle.
+        for _ in new {
+            let next = new.iter().map(|document| (document.name.clone(), self.turn(document))).collect();
+            if std::mem::replace(&mut self.vms, next) == self.vms {
+                break;
+            }
+        }
+    }
+
+    /// The start order of a VM for its dry run.
+    fn without_new(&self, vm: &VmName, order: &Names<VmName>) -> Names<VmName> {
+        order.iter().filter(|name| *name == vm || !self.vms.contains_key(*name)).cloned().collect()
+    }
 }
 
 /// Makes the plan. VMs that have all labels in `prune` but are not in `wanted` are deleted; if `prune` is empty, none are.
@@ -65,11 +91,12 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
     let kept: BTreeSet<VmName> = wanted.vms.iter().map(|vm| vm.document.name.clone()).collect();
     let found = stream::iter(wanted.vms).map(|vm| with_present(context, vm)).buffered(AT_ONCE);
     let mut found: Vec<_> = found.try_collect().await?;
+    coming.add_vms(&Vec::from_iter(found.iter().filter(|(_, vm)| vm.is_none()).map(|(wanted, _)| &wanted.document)));
     // Each dry run counts the VMs and replicas that the earlier ones have placed, so they go in the order of the steps.
-    found.sort_by_key(|(wanted, vm)| (vm.is_none(), wanted.document.name.clone()));
+    found.sort_by_key(|(wanted, vm)| (coming.turn(&wanted.document), vm.is_none(), wanted.document.name.clone()));
     for (wanted, vm) in found {
         plan.steps.push(match vm {
-            Some(vm) => change(context, wanted, vm).await?,
+            Some(vm) => change(context, wanted, vm, &coming).await?,
             None => new(context, wanted, &coming).await?,
         });
     }
@@ -81,6 +108,11 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
         plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
     }
     plan.sort();
+    plan.steps.sort_by_key(|step| match &step.action {
+        Action::Create { wanted, .. } | Action::Change { wanted, .. } => coming.turn(&wanted.document),
+        Action::Delete { .. } | Action::Unchanged | Action::Cannot { .. } => usize::MAX,
+        _ => 0,
+    });
     Ok(plan)
 }
 
@@ -168,7 +200,9 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
         let action = Action::Create { wanted: Box::new(wanted), request, placement: None };
         return Ok(Step { object, action, notes });
     }
-    match context.client.preview_vm(&request).await {
+    let trial =
+        VmCreate { start_after: coming.without_new(&wanted.document.name, &request.start_after), ..(*request).clone() };
+    match context.client.preview_vm_stating(&trial, StatedDefaults::among(None, wanted.document.os)).await {
         Ok(answer) => {
             let found = context.value(answer);
             let notes = found.warnings.iter().map(|warning| wanted.sources.name(warning)).collect();
@@ -192,7 +226,7 @@ async fn drop_absent_pools(context: &Context, document: &mut VmDocument, vm: &Vm
     Ok(absent.iter().map(|pool| format!("pool: {} has no pool {pool}, so no disk moves there", vm.node)).collect())
 }
 
-async fn change(context: &Context, mut wanted: WantedVm, vm: Vm) -> Result<Step, Failure> {
+async fn change(context: &Context, mut wanted: WantedVm, vm: Vm, coming: &Coming) -> Result<Step, Failure> {
     let object = Object::vm(&vm.name);
     let mut notes = drop_absent_pools(context, &mut wanted.document, &vm).await?;
     let mut difference = compare::compare(&wanted.document, &vm);
@@ -204,8 +238,10 @@ async fn change(context: &Context, mut wanted: WantedVm, vm: Vm) -> Result<Step,
     if difference.fields.is_empty() {
         return Ok(Step { object, action: Action::Unchanged, notes });
     }
+    let start_after = difference.update.start_after.as_ref().map(|order| coming.without_new(&vm.name, order));
     if difference.update != VmUpdate::default()
-        && let Err(error) = context.client.preview_update(&vm.name, &difference.update).await
+        && let Err(error) =
+            context.client.preview_update(&vm.name, &VmUpdate { start_after, ..difference.update.clone() }).await
     {
         return refused(object, &wanted, difference, error);
     }

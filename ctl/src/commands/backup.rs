@@ -273,7 +273,26 @@ async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> 
     let what = vm.map_or_else(|| "the cluster's state".to_owned(), ToString::to_string);
     let phase = context.progress.transfer(&format!("backing up {what}"));
     let object = vm.map_or_else(|| "cluster".to_owned(), |vm| format!("vm/{vm}"));
-    let backup = follow(context, &phase, &object, context.client.create_backup(vm, query)).await?;
+    let tasks = async || {
+        let all = context.client.tasks().await.map(|answer| answer.value).unwrap_or_default();
+        BTreeSet::from_iter(
+            all.into_iter().filter(|task| task.kind == "backup" && task.object == object).map(|task| task.id),
+        )
+    };
+    // The answer comes at the end, but a task goes on without its client.
+    let earlier = if context.wait { BTreeSet::new() } else { tasks().await };
+    let begun = async {
+        while tasks().await.is_subset(&earlier) {
+            tokio::time::sleep(PROGRESS_AGAIN).await;
+        }
+    };
+    let backup = tokio::select! {
+        backup = follow(context, &phase, &object, context.client.create_backup(vm, query)) => backup?,
+        () = begun, if !context.wait => {
+            context.hint(&format!("{what} is being backed up:  waifuctl task list"));
+            return Ok(Vec::new());
+        }
+    };
     let unfrozen = if backup.guest == "running" { "; not frozen by a guest agent, so like a power cut" } else { "" };
     let detail = format!("{} in {}, {} new{unfrozen}", backup.short_id(), backup.target, backup.added);
     phase.done(&format!("{what} is backed up"), &detail);

@@ -355,7 +355,7 @@ pub(crate) struct ReinitArgs {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OrNone<T>(pub(super) Option<T>);
 
-fn or_none<T: std::str::FromStr>(text: &str) -> Result<OrNone<T>, String>
+pub(super) fn or_none<T: std::str::FromStr>(text: &str) -> Result<OrNone<T>, String>
 where
     T::Err: std::fmt::Display,
 {

@@ -21,7 +21,7 @@ use waifud_api::{
     client::IdempotencyKey,
     exit::Exit,
     problem::ProblemCode,
-    vm::{Fetching, Vm, VmCreate},
+    vm::{Fetching, StatedDefaults, Vm, VmCreate},
 };
 use waifud_model::{hardware::BootDevice, name::VmName, observed::VmState, size::ByteSize, vm};
 
@@ -43,19 +43,20 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure
     if until.is_some() && !context.wait {
         return Err(Failure::Usage("--wait and --no-wait cannot be used together".to_owned()));
     }
+    let stated = StatedDefaults::among(None, args.hardware.os);
     let (requests, sources) = args.requests()?;
     if let (Some(file), Some(request)) = (default_keys, requests.first()) {
         let keys: Vec<_> = request.ssh_keys.iter().map(|key| short_key(key)).collect();
         context.hint(&format!("SSH keys from {}: {}", file.display(), keys.join(", ")));
     }
     if dry_run {
-        return dry(context, &requests, &sources).await;
+        return dry(context, &requests, stated, &sources).await;
     }
     let (mut made, mut ends) = (Vec::new(), Vec::new());
     for request in &requests {
         // All VMs have the same documents, so warnings about them are printed once.
         let sources_once = made.is_empty().then_some(&sources);
-        match make_unless_there(context, request, sources_once, requests.len() > 1, if_not_exists).await {
+        match make_unless_there(context, request, stated, sources_once, requests.len() > 1, if_not_exists).await {
             Ok(vm) => made.push(vm),
             Err(failure) => {
                 ends.push(exit::report(&sources.name_files(failure), context.terminal));
@@ -87,6 +88,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure
 async fn make_unless_there(
     context: &Context,
     request: &VmCreate,
+    stated: StatedDefaults,
     sources: Option<&Sources>,
     several: bool,
     if_not_exists: bool,
@@ -95,7 +97,7 @@ async fn make_unless_there(
     if let Some(vm) = existing(context, name).await? {
         return Ok((vm, false));
     }
-    match make(context, request, sources, several).await {
+    match make(context, request, stated, sources, several).await {
         Ok(vm) => Ok((vm, true)),
         // Someone else may have created it since.
         Err(failure) if failure.problem().is_some_and(|problem| problem.code == ProblemCode::NameTaken) => {
@@ -129,10 +131,19 @@ fn short_key(key: &str) -> String {
     }
 }
 
-async fn dry(context: &Context, requests: &[VmCreate], sources: &Sources) -> Result<(), Failure> {
+async fn dry(
+    context: &Context,
+    requests: &[VmCreate],
+    stated: StatedDefaults,
+    sources: &Sources,
+) -> Result<(), Failure> {
     let mut first = None;
     for request in requests {
-        let found = context.client.preview_vm(request).await.map_err(|error| sources.name_files(error.into()))?;
+        let found = context
+            .client
+            .preview_vm_stating(request, stated)
+            .await
+            .map_err(|error| sources.name_files(error.into()))?;
         let found = context.value(found);
         if requests.len() > 1 {
             let name = request.name.as_ref().map_or("one", VmName::as_str);
@@ -146,9 +157,15 @@ async fn dry(context: &Context, requests: &[VmCreate], sources: &Sources) -> Res
 }
 
 /// Creates one VM and reports its placement. With `sources`, also prints the warnings about its documents.
-async fn make(context: &Context, request: &VmCreate, sources: Option<&Sources>, several: bool) -> Result<Vm, Failure> {
+async fn make(
+    context: &Context,
+    request: &VmCreate,
+    stated: StatedDefaults,
+    sources: Option<&Sources>,
+    several: bool,
+) -> Result<Vm, Failure> {
     let key = IdempotencyKey::random();
-    let created = context.value(wait::accepted(context.client.create_vm(request, &key)).await?);
+    let created = context.value(wait::accepted(context.client.create_vm_stating(request, stated, &key)).await?);
     if let Some(sources) = sources {
         sources.warn(&context.progress, &created.warnings);
     }
@@ -175,6 +192,7 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
     let phase = context.progress.phase(&format!("{} on {}", vm.name, vm.node));
     let mut steps = Steps { phase, image, done: 0, estimate: TimeEstimate::default() };
     let vm = wait::until(context, vm, Goal::Running, |vm| steps.report(vm)).await?;
+    vm.status.boot_warning.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
     // An installer waits in its menu, and takes no address.
     if until.is_none() && vm.hardware.cd.as_ref() == Some(&vm.template) {
         steps.phase.step("running", "with its CD");

@@ -1,5 +1,6 @@
 //! The arguments of `create`, and how they become API requests.
 
+use super::change_args::{OrNone, or_none};
 use super::{
     hardware_args::{self, CardArg, HardwareArgs},
     shared_args::{FirmwareArg, Restart, required_labels},
@@ -143,11 +144,11 @@ pub(crate) struct Args {
     /// ISO image for the CD drive: a template that is an ISO
     #[arg(long, value_name = "TEMPLATE", add = complete::templates())]
     cd: Option<TemplateSelector>,
-    /// ISO image for a second CD drive [default: virtio-win for an installer of Windows, if there is that template]
-    #[arg(long, value_name = "TEMPLATE", add = complete::templates())]
-    drivers_cd: Option<TemplateSelector>,
+    /// ISO image for a second CD drive, or none [default: virtio-win for an installer of Windows, if there is that template]
+    #[arg(long, value_name = "TEMPLATE", add = complete::templates(), value_parser = or_none::<TemplateSelector>)]
+    drivers_cd: Option<OrNone<TemplateSelector>>,
     #[command(flatten)]
-    hardware: HardwareArgs,
+    pub(super) hardware: HardwareArgs,
     /// Bridge on its node for an additional network card, with VLANs as br0:20 or br0:20+30-39; may be given several times
     #[arg(long, value_name = "BRIDGE")]
     bridge: Vec<CardArg>,
@@ -243,7 +244,9 @@ impl Args {
             macs: self.macs.unwrap_or_default(),
             bridges,
             vlans,
-            drivers_cd: self.drivers_cd,
+            drivers_cd: self
+                .drivers_cd
+                .map(|cd| cd.0.unwrap_or_else(|| waifud_model::name::TemplateName::none().into())),
             secure_boot: self.firmware == FirmwareArg::Secure,
             start: !self.no_start,
             ..VmCreate::from_template(self.template)

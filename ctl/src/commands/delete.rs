@@ -75,7 +75,14 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         return dry(context, vms, ends).await;
     }
     if !vms.is_empty() && !args.force {
-        confirm::agree(context, &question(&vms, is_final || vms.iter().any(with_disks))).await?;
+        let undone = if is_final || vms.iter().any(with_disks) {
+            "This cannot be undone."
+        } else if context.client.session().await.is_ok_and(|session| session.value.scope != Default::default()) {
+            "Only an administrator can bring them back, for a while."
+        } else {
+            "waifuctl undelete can bring them back for a while."
+        };
+        confirm::agree(context, &question(&vms, undone)).await?;
     }
     // Sends all requests before waiting for the first, so that the VMs are deleted at the same time.
     let mut asked = Vec::new();
@@ -154,17 +161,17 @@ fn disks(vm: &Vm) -> String {
 }
 
 fn summary(vm: &Vm) -> String {
-    format!("{} on {} ({})", vm.name, vm.node, vm.disk)
+    format!("{} on {} ({})", vm.name, vm.node, vm.hardware.disks.values().fold(vm.disk, |sum, size| sum + *size))
 }
 
-fn question(vms: &[Vm], now: bool) -> String {
+fn question(vms: &[Vm], undone: &str) -> String {
     let named: Vec<_> = vms.iter().map(summary).collect();
     let disks = match vms {
         _ if vms.iter().any(|vm| vm.hardware.has_user_disks()) => IN_POOLS,
-        [_] => "its disk",
+        [vm] => &disks(vm),
         _ => "their disks",
     };
-    let undone = if now { "This cannot be undone." } else { "waifuctl undelete can bring them back for a while." };
+
     if vms.len() > IN_LINE {
         return format!("{}\nDelete these {} VMs with {disks}? {undone}", named.join("\n"), vms.len());
     }

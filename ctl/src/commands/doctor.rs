@@ -74,6 +74,11 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
     let rows = args.select.keep(rows)?;
     let short = folded(&rows).filter(|_| rows.len() == found);
     context.out.page_or_rows(&rows, |style| page(short.as_ref().unwrap_or(&rows), style))?;
+    if !context.terminal.out && !context.out.has_format() {
+        for row in rows.iter().filter(|row| !row.acknowledged && row.stands_alone(&rows)) {
+            row.remedy.iter().for_each(|remedy| context.hint(&format!("{} {}: try: {remedy}", row.subject, row.check)));
+        }
+    }
     let problems = |count: usize| if count == 1 { "1 problem".to_owned() } else { format!("{count} problems") };
     let warnings = |count: usize| if count == 1 { "1 warning".to_owned() } else { format!("{count} warnings") };
     match (wrong, odd) {
@@ -202,8 +207,12 @@ fn of_cluster(cluster: &ClusterStatus) -> Vec<DoctorRow> {
     rows.extend(others.map(|advice| DoctorRow {
         subject: "cluster".to_owned(),
         check: advice.code.clone(),
-        // A silent node affects the VMs on it; everything else is advice.
-        verdict: if advice.code == "node_silent" { Verdict::Wrong } else { Verdict::Warning },
+        // A silent node affects the VMs on it, and one part of a parted cluster will lose its changes.
+        verdict: if matches!(advice.code.as_str(), "node_silent" | "parted") {
+            Verdict::Wrong
+        } else {
+            Verdict::Warning
+        },
         seen: advice.message.clone(),
         means: None,
         remedy: advice.remedy.clone(),

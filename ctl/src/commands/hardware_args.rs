@@ -16,7 +16,7 @@ use waifud_model::{
 pub(crate) struct HardwareArgs {
     /// windows gives the guest Hyper-V's interfaces and local time, and a new VM also Secure Boot and a TPM
     #[arg(long, value_name = "windows|other", group = "what")]
-    os: Option<GuestOs>,
+    pub(super) os: Option<GuestOs>,
     /// Give the guest a TPM 2.0
     #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no, num_args = 0..=1, default_missing_value = "yes")]
     tpm: Option<bool>,

@@ -13,7 +13,7 @@ use waifud_api::{
     filter::{Filter, FilterError},
     vm::Vm,
 };
-use waifud_model::vm::Phase;
+use waifud_model::{observed::VmState, vm::Phase};
 
 /// How many VMs' users and instances to request in parallel.
 const AT_ONCE: usize = 8;
@@ -42,18 +42,24 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     let mut vms = context.value(context.client.vms(&filter).await?);
     vms.retain(|vm| vm.phase == Phase::Live);
     let hosts = stream::iter(&vms)
-        .map(async |vm| Ok::<_, Failure>((vm.name.to_string(), variables(context, vm, &args.options).await?)));
+        .map(async |vm| Ok::<_, Failure>((host_name(vm), variables(context, vm, &args.options).await?)));
     let hosts: Map<_, _> = hosts.buffered(AT_ONCE).try_collect().await?;
     let mut groups = BTreeMap::from([("waifud".to_owned(), Vec::new())]);
     for vm in &vms {
         let labels = vm.labels.iter().map(|(key, value)| format!("label_{key}_{value}"));
         for group in labels.chain(["waifud".to_owned(), format!("node_{}", vm.node), vm.status.state.to_string()]) {
-            groups.entry(group.replace(|c: char| !c.is_ascii_alphanumeric(), "_")).or_default().push(&vm.name);
+            groups.entry(group.replace(|c: char| !c.is_ascii_alphanumeric(), "_")).or_default().push(host_name(vm));
         }
     }
     let mut all: Map<_, _> = groups.into_iter().map(|(group, hosts)| (group, json!({ "hosts": hosts }))).collect();
     all.insert("_meta".to_owned(), json!({ "hostvars": hosts }));
     output::stdout(&format!("{:#}\n", Value::Object(all)))
+}
+
+/// A VM must not take the place of Ansible's own host or of a group. No VM's name has an underscore, as all other groups do.
+fn host_name(vm: &Vm) -> String {
+    let mut taken = ["localhost", "all", "ungrouped", "waifud"].into_iter().chain(VmState::words());
+    if taken.any(|word| word == vm.name.as_str()) { format!("vm_{}", vm.name) } else { vm.name.to_string() }
 }
 
 /// Ansible would evaluate any other text as a template, on the machine that runs it.

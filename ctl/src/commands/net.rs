@@ -142,7 +142,11 @@ async fn list(context: &Context, want_routes: bool) -> Result<(), Failure> {
         let (name, address) = (&node.node, node.address);
         context.hint(&format!("warning: no route to {name}: its address {address} is a loopback address"));
     }
-    output::stdout(&text)
+    let far = net.nodes.iter().filter(|node| !node.address.is_loopback());
+    let listed = far.flat_map(|node| {
+        node.networks().map(|to| serde_json::json!({ "to": to, "via": node.address, "node": node.node }))
+    });
+    context.out.whole(&listed.collect::<Vec<_>>(), |_| text)
 }
 
 async fn add(context: &Context, args: Add) -> Result<(), Failure> {

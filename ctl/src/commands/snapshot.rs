@@ -70,7 +70,8 @@ pub(crate) enum Command {
     },
     /// Restart a VM from a snapshot; all snapshots stay
     #[command(before_help = "Examples:
-  waifuctl snapshot restore web-1 before-upgrade")]
+  waifuctl snapshot restore web-1 before-upgrade
+  waifuctl snapshot restore web-1@before-upgrade")]
     Restore {
         /// The VM
         #[arg(add = complete::vms())]

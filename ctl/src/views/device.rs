@@ -22,8 +22,9 @@ impl Row for DeviceRow {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let Device { name, kind, source } = &self.device;
-        [name.as_str(), self.node.as_str(), kind, &style.words(&self.vms), source].map(Cell::from).into()
+        let Device { name, kind, source, has_hidden_vm } = &self.device;
+        let vms: Vec<_> = self.vms.iter().map(VmName::as_str).chain(has_hidden_vm.then_some("(hidden)")).collect();
+        [name.as_str(), self.node.as_str(), kind, &style.words(&vms), source].map(Cell::from).into()
     }
 
     fn name(&self) -> String {

@@ -76,7 +76,7 @@ impl Row for DoctorRow {
             self.subject.as_str().into(),
             self.check.as_str().into(),
             Cell { text: self.verdict.to_string(), tone: tone(self.verdict) },
-            self.seen.as_str().into(),
+            format!("{}{}", self.seen, if self.acknowledged { " (acknowledged)" } else { "" }).into(),
             or_none(&self.means),
             or_none(&self.remedy),
         ]

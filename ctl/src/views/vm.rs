@@ -214,6 +214,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
             vm.hardware.drivers_cd.as_ref().map(|cd| format!("{}@{}", cd.name, style.digest(cd.version))),
         )
         .with("firmware", vm.hardware.firmware)
+        .with_some("warning", vm.status.boot_warning.as_ref())
         .with("cpu model", &vm.hardware.cpu_model)
         .with_some("machine", Some(vm.hardware.machine).filter(|machine| !machine.is_newest()))
         .with_some("disk bus", Some(vm.hardware.disk_bus).filter(|bus| !bus.is_virtio()))

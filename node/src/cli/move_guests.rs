@@ -49,7 +49,11 @@ pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
     for vm in left.iter().filter(|vm| is_meant(vm)) {
         output::hint(&format!("{} stays: {}", vm.name, vm.status.stays.as_deref().unwrap_or("the time is up")));
     }
-    output::result(&format!("{} VMs stay on {me}", left.len()));
+    output::result(&format!(
+        "{} {} on {me}",
+        output::count(left.len(), "VM"),
+        if left.len() == 1 { "stays" } else { "stay" }
+    ));
     Ok(())
 }
 

@@ -248,10 +248,10 @@ async fn address(config: &Config, recorded: SocketAddr) -> SocketAddr {
 /// Shows what a backup contains, and how it differs from the `present` state.
 fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
     output::hint(&format!(
-        "the backup's last change is of {}. It has {} VMs, {} tokens, and the nodes {}",
+        "the backup's last change is of {}. It has {}, {}, and the nodes {}",
         Time(backup.applied.at),
-        backup.vms.len(),
-        backup.tokens.len(),
+        output::count(backup.vms.len(), "VM"),
+        output::count(backup.tokens.len(), "token"),
         names(backup.nodes.iter().map(|node| &node.name))
     ));
     let Some(present) = present else {

@@ -18,7 +18,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_api::{
+    device::{DeviceChoice, FoundDevice},
+    problem::ProblemCode,
+};
 use waifud_model::{
     host::{DeviceSource, Host},
     name::DeviceName,
@@ -114,26 +117,29 @@ pub(crate) fn choose(
     name: &DeviceName,
     choice: &DeviceChoice,
     own_dirs: &[PathBuf],
-) -> Result<DeviceSource, String> {
+) -> Result<DeviceSource, (ProblemCode, String)> {
     if choice.kind == "dir" {
-        return dirs::choose(&choice.id, own_dirs).map(DeviceSource::Dir);
+        return dirs::choose(&choice.id, own_dirs).map(DeviceSource::Dir).map_err(|why| (ProblemCode::Invalid, why));
     }
     let all = all();
     let is_it = |found: &&Found| {
         found.source.kind() == choice.kind && found.ids.iter().any(|id| id.eq_ignore_ascii_case(&choice.id))
     };
     let found = match all.iter().filter(is_it).collect::<Vec<_>>()[..] {
-        [] => return Err(format!("it has no {} device {}", choice.kind, choice.id)),
+        [] => return Err((ProblemCode::Invalid, format!("it has no {} device {}", choice.kind, choice.id))),
         [found] => found,
         ref several => {
             let ids: Vec<_> = several.iter().map(|found| found.ids[0].as_str()).collect();
-            return Err(format!("it has {} of them; choose one of {}", ids.len(), ids.join(", ")));
+            return Err((
+                ProblemCode::Invalid,
+                format!("it has {} of them; choose one of {}", ids.len(), ids.join(", ")),
+            ));
         }
     };
     if let Some(other) = named(host, &all, found).filter(|other| *other != name) {
-        return Err(format!("it belongs to the device {other} already"));
+        return Err((ProblemCode::InUse, format!("it belongs to the device {other} already")));
     }
-    found.obstacle.clone().map_or_else(|| Ok(found.source.clone()), Err)
+    found.obstacle.clone().map_or_else(|| Ok(found.source.clone()), |why| Err((ProblemCode::InUse, why)))
 }
 
 /// Why a guest must not start with this device. A USB device that is absent is only left out.

@@ -167,6 +167,10 @@ impl Images for WebImages {
         Copying::Running(done.unwrap_or(ByteSize::ZERO))
     }
 
+    async fn needs_bios(&self, version: Blake3) -> bool {
+        self.store.needs_bios(version).await
+    }
+
     fn fetching(&self, version: Blake3) -> Option<Fetching> {
         let Progress { done, total } = self.store.fetching().borrow().get(&version).copied()?;
         Some(Fetching { done, total: total? })

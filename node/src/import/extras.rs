@@ -7,6 +7,9 @@ use waifud_model::hardware::{GuestOs, Hardware};
 /// Those of Hyper-V's interfaces that a VM for Windows has.
 const HYPERV: [&str; 7] = ["vpindex", "runtime", "synic", "stimer", "frequencies", "tlbflush", "ipi"];
 
+/// The features of a CPU with which a guest runs VMs.
+pub(super) const NESTING: [&str; 2] = ["vmx", "svm"];
+
 /// `node` is the name of the domain's node.
 pub(super) fn take(xml: &mut Element, node: &str, hardware: &mut Hardware, found: &mut Findings) {
     let is_named_windows = xml.find("metadata").is_some_and(|of| of.to_string().contains("microsoft.com/win"));
@@ -21,6 +24,13 @@ pub(super) fn take(xml: &mut Element, node: &str, hardware: &mut Hardware, found
     if xml.get("cpu/topology@sockets") == Some("1") || hardware.os == GuestOs::Windows {
         hardware.one_socket = true;
         xml.find_mut("cpu").into_iter().for_each(|cpu| cpu.remove(&["topology"]));
+    }
+    if let Some(cpu) = xml.find_mut("cpu") {
+        let nests = |feature: &mut Element| {
+            feature.get("@name").is_some_and(|name| NESTING.contains(&name))
+                && !matches!(feature.get("@policy"), Some("disable" | "forbid"))
+        };
+        hardware.nested = cpu.children.extract_if(.., nests).count() > 0;
     }
     let is_enrolled =
         |feature: &Element| (feature.get("@name"), feature.get("@enabled")) == (Some("enrolled-keys"), Some("yes"));

@@ -1,6 +1,6 @@
 //! The XML of the plain libvirt domain that a released VM becomes.
 
-use super::{disks::writable, read::has_uefi};
+use super::{disks::writable, extras::NESTING, read::has_uefi};
 use crate::hypervisor::Element;
 use std::path::PathBuf;
 use uuid::Uuid;
@@ -52,6 +52,18 @@ impl PlainDomain {
         Self(xml)
     }
 
+    /// Shows that the guest can run VMs, which a CPU like the host's leaves unsaid.
+    pub(crate) fn with_nesting(mut self, is_nested: bool) -> Self {
+        if let Some(cpu) = self.0.find_mut("cpu").filter(|cpu| is_nested && cpu.find("feature").is_none()) {
+            for name in NESTING {
+                let mut feature = element("feature", "policy", "optional");
+                feature.set("name", name);
+                cpu.children.push(feature);
+            }
+        }
+        self
+    }
+
     /// Gives its disks these places, the root disk first. None if it has another number of disks.
     pub(crate) fn with_disks(mut self, places: &[Place]) -> Option<Self> {
         let disks = Some(writable(&self.0)).filter(|disks| disks.len() == places.len())?;
@@ -98,7 +110,12 @@ pub(crate) fn hardware_summary(spec: &VmSpec) -> String {
         hardware.macs.to_string(),
     ];
     // These are empty for a VM of feature level 2, whose text must stay the same.
-    let flags = [("tpm", hardware.tpm), ("secure_boot", hardware.secure_boot), ("windows", !hardware.os.is_other())];
+    let flags = [
+        ("tpm", hardware.tpm),
+        ("secure_boot", hardware.secure_boot),
+        ("windows", !hardware.os.is_other()),
+        ("nested", hardware.nested),
+    ];
     let flags = flags.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name);
     let later =
         [flags.collect(), hardware.vlans.to_string(), hardware.time_zone.to_string(), hardware.devices.to_string()];

@@ -123,3 +123,13 @@ fn own_definition_loses_everything_of_waifud() {
     assert_eq!(variables_file(&plain).unwrap().to_str(), Some("/var/lib/libvirt/qemu/nvram/web_VARS.fd"));
     assert_eq!(variables_file(&Element::parse(DEBIAN).unwrap()), None);
 }
+
+#[test]
+fn nesting_survives_a_release_and_an_import() {
+    for is_nested in [false, true] {
+        let own = Element::parse("<domain><cpu mode='host-model'/></domain>").unwrap();
+        let mut hardware = waifud_model::hardware::Hardware::default();
+        extras::take(&mut PlainDomain(own).with_nesting(is_nested).0, "n1", &mut hardware, &mut Findings::default());
+        assert_eq!(hardware.nested, is_nested);
+    }
+}

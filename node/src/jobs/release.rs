@@ -137,7 +137,7 @@ impl Jobs {
                          on the node"
                     ));
                 }
-                PlainDomain::of_own(own, identity(vm), &unique(vm), keeps_card)
+                PlainDomain::of_own(own, identity(vm), &unique(vm), keeps_card).with_nesting(hardware.nested)
             }
         };
         let places: Vec<_> = places.iter().map(|(_, place)| place.clone()).collect();

@@ -27,12 +27,12 @@ pub async fn reach_by(interface: &str, subnet: Ipv4Net) -> Result<(), NetworkErr
     let mut add = netlink.address().add(index, address.into(), subnet.prefix_len()).replace();
     add.message_mut().attributes.push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
     add.execute().await.map_err(failed)?;
-    // Earlier releases added the address as a /32, and the interface outlives the daemon.
+    // The interface outlives the daemon. Earlier releases added the address as a /32, and a machine that has joined again had another.
     let there: Vec<_> = netlink.address().get().execute().try_collect().await.map_err(failed)?;
     let is_old = |message: &AddressMessage| {
         message.header.index == index
-            && message.header.prefix_len != subnet.prefix_len()
-            && has_address(message, address)
+            && message.attributes.iter().any(|attribute| matches!(attribute, AddressAttribute::Local(IpAddr::V4(_))))
+            && (message.header.prefix_len != subnet.prefix_len() || !has_address(message, address))
     };
     for old in there.into_iter().filter(is_old) {
         netlink.address().del(old).execute().await.map_err(failed)?;
@@ -113,6 +113,8 @@ mod tests {
         if std::env::var_os(INSIDE).is_some() {
             // An earlier release left this address.
             ip("address add 10.77.3.1/32 dev mesh0");
+            // And an earlier membership this one.
+            ip("address add 10.77.0.1/24 dev mesh0 noprefixroute");
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             for _ in 0..2 {
                 runtime.block_on(reach_by("mesh0", "10.77.3.0/24".parse().unwrap())).unwrap();

@@ -24,8 +24,9 @@
 //! a connection looks the same to both ends before and after a move. Either end may send first then, and each node has a
 //! rule for both cases. What is passed on is tracked in a zone of its own, apart from the time when the guest was here.
 //!
-//! The chain `between_guests` belongs to the [`router`](super::router). Not all kernels can match a bridge's name, so it
-//! recognises our guests by their addresses: libvirt's own MAC addresses begin with `52:54:00`.
+//! The chain `between_guests` belongs to the [`router`](super::router), as does the first rule of the bridges' `prerouting`. That drops
+//! packets for one address in frames that are not for the router. Not all kernels can match a bridge's name, so both
+//! recognise our guests by their addresses: libvirt's own MAC addresses begin with `52:54:00`.
 //!
 //! Services that others offer in 169.254.0.0/16 (the metadata service of the cloud that this host runs in, with its
 //! credentials) are reachable only from the host.
@@ -226,6 +227,7 @@ table bridge waifud {
 	}
 	chain prerouting {
 		type filter hook prerouting priority filter; policy accept;
+		iifname "vnet*" ether saddr 52:54:01:00:00:00-52:54:ff:ff:ff:ff meta pkttype != host ip saddr { 0.0.0.0, {{ cluster }} } ip daddr != 224.0.0.0/4 ip daddr & {{ subnet.hostmask() }} != {{ subnet.hostmask() }} drop
 		iifname "vnet*" ether saddr @cards goto guest_to_lan
 		iifname "{{ crate::hypervisor::CARD_TAP }}*" goto guest_to_lan
 	}

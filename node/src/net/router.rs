@@ -2,7 +2,7 @@
 //!
 //! The bridge has the same MAC address on all nodes, and answers all ARP requests with it. A rule of the
 //! [`firewall`](super::firewall) keeps guests from answering each other. So no ARP entry is out of date when a guest goes to
-//! another node. All other frames still pass from port to port, for broadcast and multicast.
+//! another node. Only broadcast and multicast pass from port to port, whatever ARP entries a guest gives itself.
 //!
 //! Rewriting the frames' destination would work too, but some kernels refuse that in containers.
 

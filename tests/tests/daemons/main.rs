@@ -37,4 +37,5 @@ mod support;
 mod template_versions;
 mod templates;
 mod unchecked;
+mod warnings;
 mod witness;

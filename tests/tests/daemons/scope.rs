@@ -1,6 +1,9 @@
 //! A team with a scoped token can manage its own VMs through any node. To the team, other VMs do not exist.
 
-use super::support::{https_ca, text, three_with_template};
+use super::{
+    lines::ctl,
+    support::{https_ca, text, three_with_template},
+};
 use anyhow::{Context, Result};
 use std::{fs, path::Path};
 use waifud_tests::{
@@ -117,5 +120,43 @@ async fn scoped_token_manages_its_vms_and_sees_no_others() -> Result<()> {
     assert!(refused.code != 0 && refused.err.contains("quota for VMs with team=web"), "{refused:?}");
     let left = admin(&cluster, &["show", "db-1", "-o", "json"])?;
     assert!(left.out.replace(' ', "").contains("\"generation\":1"), "{left:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
+    let cluster = &three_with_template().await?;
+    let dir = tempfile::tempdir()?;
+    let token =
+        admin(cluster, &["token", "create", "--role", "operator", "--scope", "team=web", "--max-memory", "130M"])?;
+    fs::write(dir.path().join("token"), token.out.trim())?;
+    fs::write(dir.path().join("ca.pem"), https_ca(cluster).await?)?;
+    let team = |line: &str| team(cluster, 1, dir.path(), &Vec::from_iter(line.split(' ')));
+    ctl(cluster, &create_arguments("secret", &["-N", "n1", "--start-after", "app"]).join(" "))?;
+
+    let rest = "kind: vm, template: disk, memory: 64M, disk: 16M, running: false, labels: {team: web}";
+    let file = dir.path().join("vms.yaml");
+    fs::write(&file, format!("{{name: app, start_after: db, {rest}}}\n---\n{{name: db, {rest}}}"))?;
+    let applied = team(&format!("apply -f {} --yes", text(&file)))?;
+    assert_eq!(applied.code, 0, "{applied:?}");
+    for more in ["", " --dry-run"] {
+        let hidden = team(&format!("set app --start-after secret{more}"))?;
+        let unknown = team(&format!("set app --start-after absent{more}"))?;
+        assert!(hidden.code != 0 && hidden.err == unknown.err.replace("absent", "secret"), "{hidden:?} {unknown:?}");
+    }
+    assert!(team("replicate app")?.err.contains("quota"));
+    assert!(ctl(cluster, "set secret --start-after later")?.contains("there is no VM later"));
+    ctl(cluster, "set db --start-after secret")?;
+    assert!(ctl(cluster, "rename secret project-x")?.contains("keeps the name secret"));
+    assert!(!team("show db -o json")?.out.contains("project-x"));
+
+    let shared = tempfile::tempdir_in("/var/tmp")?;
+    assert_eq!(admin(cluster, &["device", "add", "files", "--node", "n1", "--dir", "/absent"])?.code, 2);
+    ctl(cluster, &format!("device add files --node n1 --dir {}", text(shared.path())))?;
+    for line in ["device list", "node show n1 -o json", "events --since 1h -o json", "doctor -o json"] {
+        assert!(!team(line)?.out.contains(text(shared.path())), "{line}");
+    }
+    ctl(cluster, "set project-x --device files")?;
+    assert!(team("device list")?.out.contains("(hidden)"));
     Ok(())
 }

@@ -187,6 +187,8 @@ async fn guest_waits_for_the_quorum(cluster: &mut Cluster, talk: &Talk) -> Resul
     let web = Guest::named(cluster, "web")?;
     let (from, to) = begin(cluster, "--rate 10M").await?;
     (1..=2).try_for_each(|node| cluster.daemon(node).kill9())?;
+    let speed = || web.virsh(cluster, &["migrate-getspeed", &web.id]).ok();
+    wait("the whole rate for the memory", async || speed().filter(|speed| speed.trim() == "10")).await?;
     wait("the guest to leave", async || web.process(cluster).is_none().then_some(())).await?;
     let arrived = Guest { owner: to, ..web };
     for node in [from, to] {

@@ -40,6 +40,19 @@ async fn ansible_and_prometheus_find_the_vms() -> Result<()> {
         assert!(shown.contains("-    \"labels.app\": \"blog\"") && shown.contains("changed=1"), "{shown}");
     }
 
+    ctl(&cluster, 1, &["create", "-t", "debian", "-n", "localhost", "--no-start"])?;
+    let shown = play("web-shop", &format!("-i {ANSIBLE}/inventory -vvv"))?;
+    assert!(shown.contains("LOCAL CONNECTION") && !shown.contains(key.public().trim()), "{shown}");
+    assert!(run(&format!("ansible -i {ANSIBLE}/inventory stopped --list-hosts"))?.contains("vm_localhost"));
+    // Ansible logs through these modules of Python, if they exist.
+    fs::create_dir(dir.path().join("python"))?;
+    let spy = "import sys, syslog\nsys.modules['systemd'] = None\nsyslog.syslog = lambda *line: print(line, file=open(__file__ + '.log', 'a'))";
+    fs::write(dir.path().join("python/sitecustomize.py"), spy)?;
+    let logged = run(
+        "export PYTHONPATH=$PWD/python; (ansible localhost -m ping && ansible-playbook play.yml) < /dev/null > out 2>&1; cat python/*.log",
+    )?;
+    assert!(logged.contains("data=pong") && !logged.contains("documents"), "{logged}");
+
     ctl(&cluster, 1, &["set", "web-1", "--description", "{{ 6 * 7 }}"])?;
     let ansible =
         |words: &str| run(&format!("ansible -i {ANSIBLE}/inventory 'label_app_web_shop:&node_n1:&running' {words}"));

@@ -11,8 +11,11 @@ pub struct Device {
     pub name: DeviceName,
     /// `pci`, `usb`, `disk` or `dir`.
     pub kind: String,
-    /// What the name stands for on its node.
+    /// What the name stands for on its node. A token with a scope gets `hidden`.
     pub source: String,
+    /// Whether a VM outside the caller's scope has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_hidden_vm: bool,
 }
 
 impl Device {

@@ -3,7 +3,7 @@
 mod create;
 mod status;
 
-pub use create::{Placement, PlacementPreview, VmCreate, VmCreateQuery, VmCreated};
+pub use create::{Placement, PlacementPreview, StatedDefaults, VmCreate, VmCreateQuery, VmCreated};
 pub use status::{Fetching, LastError, PendingChange, Silent, VmStatus};
 
 use crate::{
@@ -238,6 +238,7 @@ pub(crate) mod tests {
                 home: None,
                 stays: None,
                 fetching: None,
+                boot_warning: None,
                 restarts: 0,
                 agent: None,
                 cpu_percent: Some(12),

@@ -348,6 +348,7 @@ fn event_json_is_stable() {
             }"#]],
     );
     let status = VmStatus {
+        boot_warning: None,
         state: VmState::Failed,
         migration: None,
         home: None,

@@ -113,8 +113,8 @@ pub(crate) async fn delete_with_disks(
     name: VmRef,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
-    commit(app, author, name, |vm| {
-        Command::Storage(StorageCommand::DeleteWithUserDisks { vm: vm.id, expect: expect.0 })
+    super::vm_change::commit_deletion(app, author, name, expect, |vm, expect| {
+        Command::Storage(StorageCommand::DeleteWithUserDisks { vm, expect })
     })
     .await
 }

@@ -32,6 +32,7 @@ pub(crate) mod node_change;
 pub(crate) mod owner;
 pub(crate) mod place;
 mod propose;
+pub(crate) mod references;
 pub(crate) mod replica;
 pub(crate) mod retention;
 pub(crate) mod schedules;

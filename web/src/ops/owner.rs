@@ -24,7 +24,9 @@ use axum::{
 use http::{HeaderMap, Method, Request, Response, request::Parts};
 use std::{convert::Infallible, time::Duration};
 use waifud_api::{paths, vm as wire};
-use waifud_model::{level, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm};
+use waifud_model::{
+    hardware::Firmware, level, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm,
+};
 
 /// How long to wait for the owner. It must not noticeably delay a person who looks at ten VMs.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -171,6 +173,15 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
         if shown.status.state == VmState::Running {
             let agent = tokio::time::timeout(AGENT_WITHIN, app.agents.info(vm.id)).await;
             shown.status.agent = agent.ok().flatten();
+            if let Some(cd) = shown.hardware.cd.clone().filter(|_| vm.spec.hardware.firmware == Firmware::Uefi)
+                && let Ok(image) = crate::view::stored_image(&app.consensus, cd).await
+                && app.images.needs_bios(image).await
+            {
+                let name = &vm.name;
+                shown.status.boot_warning = Some(format!(
+                    "its CD starts only with a BIOS: waifuctl set {name} --firmware bios && waifuctl reboot {name} --force"
+                ));
+            }
         }
         return;
     }

@@ -58,6 +58,12 @@ pub(crate) async fn set(
         vm.moves.replica.clone_from(&replica);
         let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, replica.as_ref());
         propose::dry_run(&app.consensus, &author.scope, level::THIRD, rule).await?;
+        let actor = author.actor.clone();
+        let tried = vm.clone();
+        propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| {
+            view.try_replica_limits(&actor, &tried)
+        })
+        .await?;
         return shown(app, Done::unchanged(&app.consensus, vm)).await;
     }
     let command = Command::Migration(MigrationCommand::Replicate { vm: id, replica, expect });

@@ -29,7 +29,7 @@ use waifud_model::{
     failover::{FenceRights, is_on_ceph},
     hardware::Firmware,
     host::DeviceSource,
-    ids::VmId,
+    ids::{Generation, VmId},
     labels::Labels,
     level,
     name::{NodeName, PoolName, VmName},
@@ -139,7 +139,7 @@ pub(crate) async fn delete(
     if let Ok((vm, node)) = find(app, &author.scope, name.clone()).await? {
         keep_replica(app, &vm, &node, now)?;
     }
-    commit(app, author, name, |vm| Command::DeleteVm { vm: vm.id, expect: expect.0, now }).await
+    commit_deletion(app, author, name, expect, |vm, expect| Command::DeleteVm { vm, expect, now }).await
 }
 
 /// Only the owner keeps the disks of a deleted VM. If it never returns, the replica is all that is left of them.
@@ -198,7 +198,7 @@ pub(crate) async fn update(
     let mut change = Box::new(resolved(app, update).await?);
     let committed = match find(app, &author.scope, name).await? {
         Ok((vm, _)) => {
-            complete(app, &mut change, &vm).await?;
+            complete(app, &author.scope, &mut change, &vm).await?;
             author.propose(&app.consensus, Command::ChangeVm { vm: vm.id, change, expect: expect.0 }).await?
         }
         Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
@@ -207,7 +207,10 @@ pub(crate) async fn update(
 }
 
 /// Checks a change, and adds what follows from it.
-async fn complete(app: &App, change: &mut VmChange, vm: &Vm) -> Result<(), Failure> {
+async fn complete(app: &App, scope: &Scope, change: &mut VmChange, vm: &Vm) -> Result<(), Failure> {
+    if let Some(wanted) = &change.start_after {
+        super::references::check_start_order(app, scope, &vm.spec.start_after, wanted).await?;
+    }
     if change.secure_boot == Some(true) {
         change.firmware.get_or_insert(Firmware::Uefi);
     }
@@ -243,7 +246,7 @@ pub(crate) async fn preview_update(
     let scope = &caller.scope;
     let mut change = resolved(app, update).await?;
     let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
-    complete(app, &mut change, &vm).await?;
+    complete(app, scope, &mut change, &vm).await?;
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();
     let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));
@@ -312,6 +315,28 @@ pub(super) async fn commit(
         Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
     };
     shown(app, propose::expect(committed, vm_of)?).await
+}
+
+/// Like [`commit`], but only while the VM has the name. A rename that comes first may be meant to save it.
+pub(super) async fn commit_deletion(
+    app: &App,
+    author: &Author,
+    name: VmRef,
+    IfMatch(expect): IfMatch,
+    command: impl Fn(VmId, Option<Generation>) -> Command,
+) -> Result<Done<wire::Vm>, Failure> {
+    const TRIES: usize = 6;
+    let mut name = name;
+    for _ in 1..TRIES {
+        let (Ok((vm, _)), None) = (find(app, &author.scope, name.clone()).await?, expect) else { break };
+        name.expected = vec![vm.id];
+        match author.try_propose(&app.consensus, command(vm.id, Some(vm.generation))).await? {
+            Ok(committed) => return shown(app, propose::expect(committed, vm_of)?).await,
+            Err(Reject::Stale { .. }) => {}
+            Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await),
+        }
+    }
+    commit(app, author, name, |vm| command(vm.id, expect.or(Some(vm.generation)))).await
 }
 
 pub(super) fn vm_of(reply: Reply) -> Option<Vm> {

@@ -26,7 +26,7 @@ use crate::{
     view,
 };
 use rand::{SeedableRng, rngs::StdRng};
-use waifud_api::vm::{Placement, PlacementPreview, TemplateRef, VmCreate, VmCreated};
+use waifud_api::vm::{Placement, PlacementPreview, StatedDefaults, TemplateRef, VmCreate, VmCreated};
 use waifud_model::{
     change,
     cloud_init::CloudInit,
@@ -35,7 +35,7 @@ use waifud_model::{
     hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Firmware, GuestOs, Hardware},
     ids::{Generation, NodeId, VmId},
     level,
-    name::VmName,
+    name::{TemplateName, VmName},
     node::{Arch, Platform},
     placement::{self, Candidate, Decision},
     reject::Reject,
@@ -50,11 +50,10 @@ use waifud_model::{
 /// state, so few are needed. The limit only ends an unlucky race.
 const TRIES: usize = 6;
 
-/// Creates a VM. `wants_newest_machine` tells a request for that machine type from one for none.
 pub(crate) async fn run(
     app: &App,
     author: &Author,
-    (request, wants_newest_machine): (VmCreate, bool),
+    (request, stated): (VmCreate, StatedDefaults),
     unchecked: Unchecked,
 ) -> Result<Done<VmCreated>, Failure> {
     let warnings = check(&author.scope, &request, unchecked)?;
@@ -64,15 +63,16 @@ pub(crate) async fn run(
         tries -= 1;
         let observed = app.observed();
         let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
-        let (mut plan, decision) = match decide(app, &author.actor, Planned::default(), &request, &turn).await {
-            Ok(decided) => decided,
-            Err(failure) => {
-                let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
-                return replayed(app, done, &observed, warnings).await;
-            }
-        };
+        let (mut plan, decision) =
+            match decide(app, (&author.actor, &author.scope), Planned::default(), (&request, stated), &turn).await {
+                Ok(decided) => decided,
+                Err(failure) => {
+                    let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
+                    return replayed(app, done, &observed, warnings).await;
+                }
+            };
         let warnings = [warnings.clone(), plan.warnings].concat();
-        if wants_newest_machine {
+        if stated.machine.is_some() {
             plan.spec.hardware.machine = request.machine;
         }
         // Other requests compete for the capacity, and headroom must not be the reason for a refusal.
@@ -109,13 +109,14 @@ pub(crate) async fn run(
 pub(crate) async fn preview(
     app: &App,
     caller: &Caller,
-    request: VmCreate,
+    (request, stated): (VmCreate, StatedDefaults),
     unchecked: Unchecked,
     planned: &mut Planned,
 ) -> Result<PlacementPreview, Failure> {
     let warnings = check(&caller.scope, &request, unchecked)?;
     let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
-    let (plan, decision) = decide(app, &caller.actor, planned.clone(), &request, &turn).await?;
+    let (plan, decision) =
+        decide(app, (&caller.actor, &caller.scope), planned.clone(), (&request, stated), &turn).await?;
     let ImageRef { template, version } = plan.spec.image.clone();
     let disk = plan.spec.disk;
     let create = create(app, turn.vm, &request, plan.spec, decision.node)?;
@@ -166,19 +167,22 @@ fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -
 
 async fn decide(
     app: &App,
-    actor: &Actor,
+    (actor, scope): (&Actor, &Scope),
     planned: Planned,
-    request: &VmCreate,
+    (request, stated): (&VmCreate, StatedDefaults),
     turn: &Turn<'_>,
 ) -> Result<(Plan, Decision), Failure> {
-    let (selector, cds) = (request.template.clone(), [request.cd.clone(), request.drivers_cd.clone()]);
+    super::references::check_start_order(app, scope, &Default::default(), &request.start_after).await?;
+    let selector = request.template.clone();
+    let cds = [request.cd.clone(), request.drivers_cd.clone().filter(|cd| cd.name != TemplateName::none())];
     let found = look_up(app, move |view| {
         let [cd, drivers] = cds.each_ref().map(|cd| cd.as_ref().map(|cd| view::resolve_template(view, cd)).transpose());
         let (cd, drivers) = (cd?.transpose(), drivers?.transpose());
         let usual_drivers = windows::DRIVERS.parse().ok().map(|name| view.newest_version(&name)).transpose()?.flatten();
         Ok(view::resolve_template(view, &selector)?.and_then(|version| Ok((version, [cd?, drivers?, usual_drivers]))))
     });
-    let (version, cds) = found.await??;
+    let (mut version, cds) = found.await??;
+    version.system.os = stated.os.or(version.system.os);
     hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(app, request, &version, cds)?;
     let needed = if request.address.is_some() { level::THIRD } else { settings::level_of(&plan.spec) };
@@ -275,7 +279,7 @@ fn plan(
     let disk = request.disk.unwrap_or_else(|| usual_disk.max(version.least_disk()));
     // A VM that is created from an installer gets it as its CD.
     let cd = cd.as_ref().or(installs.then_some(version));
-    let drivers = drivers.or(usual_drivers.filter(|_| is_windows && installs));
+    let drivers = drivers.or(usual_drivers.filter(|_| is_windows && installs && request.drivers_cd.is_none()));
     let mut hardware = vm_value! {
         Hardware {
             memory_max: request.memory_max,

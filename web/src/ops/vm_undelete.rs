@@ -69,6 +69,7 @@ pub(crate) async fn run(
         return Err(Failure::NotKept { name, silent });
     };
     let was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
+    let old_address = was.ip;
     let had = was.spec.hardware.devices.clone();
     let create = app.consensus.read(move |view| view.comeback(was)).await?;
     let lost: Vec<_> = had.difference(&create.spec.hardware.devices).map(ToString::to_string).collect();
@@ -76,7 +77,11 @@ pub(crate) async fn run(
         .then(|| format!("it comes back without the devices that are gone, replaced or in use: {}", lost.join(", ")));
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
         Ok(committed) => {
-            Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?)))
+            let done = expect(committed, vm_of)?;
+            let moved = (done.value.ip != old_address)
+                .then(|| format!("it has a new address, because {old_address} is no longer free"));
+            let warning = warning.into_iter().chain(moved).reduce(|first, second| format!("{first}; {second}"));
+            Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, done).await?)))
         }
         Err(Reject::VmNameTaken { name, .. }) => Err(Failure::Conflict {
             code: ProblemCode::NameTaken,

@@ -1,7 +1,10 @@
 //! The port to the devices and the time zones of this node's machine.
 
 use std::fmt;
-use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_api::{
+    device::{DeviceChoice, FoundDevice},
+    problem::ProblemCode,
+};
 use waifud_macros::async_trait;
 use waifud_model::{
     hardware::TimeZone,
@@ -15,7 +18,12 @@ pub trait HostHardware: Send + Sync + fmt::Debug {
     async fn scan(&self, host: Host) -> Result<Vec<FoundDevice>, String>;
 
     /// What the name will stand for, or why no VM can have that device.
-    async fn choose(&self, host: Host, name: DeviceName, choice: DeviceChoice) -> Result<DeviceSource, String>;
+    async fn choose(
+        &self,
+        host: Host,
+        name: DeviceName,
+        choice: DeviceChoice,
+    ) -> Result<DeviceSource, (ProblemCode, String)>;
 
     fn time_zone(&self) -> TimeZone;
 

@@ -42,6 +42,11 @@ pub trait Images: Send + Sync + fmt::Debug {
         Copying::Failed("this node stores no images".to_owned())
     }
 
+    /// Whether this node has the image, and it is a CD that UEFI does not start.
+    async fn needs_bios(&self, _version: Blake3) -> bool {
+        false
+    }
+
     /// The progress of `version` while it is copied from other nodes to this one.
     fn fetching(&self, version: Blake3) -> Option<Fetching>;
 }

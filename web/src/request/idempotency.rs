@@ -18,7 +18,7 @@ use http::{HeaderMap, Method, Uri, header, request::Parts};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use utoipa::PartialSchema;
-use waifud_api::vm::VmCreate;
+use waifud_api::vm::{StatedDefaults, VmCreate};
 use waifud_model::{
     command::{Origin, RequestKey},
     digest::Blake3,
@@ -62,21 +62,18 @@ impl<T: DeserializeOwned + PartialSchema> FromRequest<App> for KeyedJson<T> {
     }
 }
 
-/// The same for a new VM, and whether it names the machine type `newest`, which [`VmCreate`] cannot tell from none.
+/// The same for a new VM.
 #[derive(Debug)]
-pub(crate) struct KeyedVm(pub(crate) KeyedJson<VmCreate>, pub(crate) bool);
+pub(crate) struct KeyedVm(pub(crate) KeyedJson<VmCreate>, pub(crate) StatedDefaults);
 
 impl FromRequest<App> for KeyedVm {
     type Rejection = Failure;
 
     async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
-        #[derive(serde::Deserialize)]
-        struct Named {
-            machine: String,
-        }
         let (key, bytes, _) = keyed(request, app).await?;
-        let is_newest = serde_json::from_slice(&bytes).is_ok_and(|named: Named| named.machine == "newest");
-        Ok(Self(KeyedJson { key, body: parse(&bytes)? }, is_newest))
+        let body = parse(&bytes)?;
+        let StatedDefaults { machine, os } = serde_json::from_slice(&bytes).unwrap_or_default();
+        Ok(Self(KeyedJson { key, body }, StatedDefaults::among(machine, os)))
     }
 }
 

@@ -53,7 +53,9 @@ pub(super) async fn list(
 #[utoipa::path(get, path = "/api/v1/backup-status", tag = "backups", operation_id = "show_backup_status",
     responses((status = 200, body = Vec<BackupStatus>)))]
 pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Result<Response, Failure> {
-    Ok(Json(view::backup_status::all(&app, &caller.scope).await?).into_response())
+    let mut all = view::backup_status::all(&app, &caller.scope).await?;
+    view::backup_status::doubt_unreached(&app, &mut all).await?;
+    Ok(Json(all).into_response())
 }
 
 /// Show a backup.

@@ -39,7 +39,7 @@ async fn find_host(app: &App, name: NodeName) -> Result<waifud_model::node::Node
     let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
     if node.is_witness() {
         let detail = format!("{} is a witness, which runs no VMs", node.name);
-        return Err(Failure::Conflict { code: ProblemCode::InUse, detail, remedy: "choose another node".to_owned() });
+        return Err(Failure::Conflict { code: ProblemCode::Invalid, detail, remedy: "choose another node".to_owned() });
     }
     Ok(node)
 }
@@ -81,8 +81,8 @@ pub(super) async fn add(
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
     let host = find_host(&app, name.clone()).await?.host;
     let (old, may_replace) = (host.devices.get(&device).cloned(), choice.replace);
-    let source = app.hardware.choose(host, device.clone(), choice).await.map_err(|why| Failure::Conflict {
-        code: ProblemCode::InUse,
+    let source = app.hardware.choose(host, device.clone(), choice).await.map_err(|(code, why)| Failure::Conflict {
+        code,
         detail: format!("{name} cannot give that to a VM: {why}"),
         remedy: format!("waifuctl device scan {name}"),
     })?;

@@ -35,19 +35,26 @@ use waifud_model::name::NodeName;
 #[utoipa::path(get, path = "/api/v1/nodes", tag = "nodes", operation_id = "list_nodes", params(PageQuery::<NodeName>),
     responses((status = 200, body = Vec<Node>)))]
 pub(super) async fn list(
-    _: Viewer,
+    Viewer(caller): Viewer,
     State(app): State<App>,
     Query(query): Query<PageQuery<NodeName>>,
 ) -> Result<Response, Failure> {
-    Ok(part(Page::of(view::nodes(&app).await?, &query)))
+    let mut nodes = view::nodes(&app).await?;
+    view::limit_to_scope(&app, &caller.scope, &mut nodes).await?;
+    Ok(part(Page::of(nodes, &query)))
 }
 
 /// Show one node.
 #[utoipa::path(get, path = "/api/v1/nodes/{name}", tag = "nodes", operation_id = "show_node",
     params(("name" = String, Path)),
     responses((status = 200, body = Node), (status = 404, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn show(_: Viewer, State(app): State<App>, Path(name): Path<NodeName>) -> Result<Response, Failure> {
-    let (node, revision) = view::node(&app, name).await?;
+pub(super) async fn show(
+    Viewer(caller): Viewer,
+    State(app): State<App>,
+    Path(name): Path<NodeName>,
+) -> Result<Response, Failure> {
+    let (mut node, revision) = view::node(&app, name).await?;
+    view::limit_to_scope(&app, &caller.scope, std::slice::from_mut(&mut node)).await?;
     Ok(shown(revision, Json(node).into_response()))
 }
 

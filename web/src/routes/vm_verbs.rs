@@ -6,7 +6,7 @@ use crate::{
     ops::{
         Author,
         answer::{tagged, vm_changed, vm_unchanged, warned, with_warning},
-        domains,
+        domains, references,
         retention::{self, Kinds},
         vm_change,
         vm_power::{self, PowerChange, Powered},
@@ -66,10 +66,14 @@ pub(super) async fn update(
         let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller, name, body, expect).await?;
         return Ok(tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response()));
     }
+    let mut warnings = references::warnings(&app, &caller.scope, &body).await?;
     let keeps_labels = body.labels == Default::default();
     let done = vm_change::update(&app, &Author::new(caller.clone(), key), name, body, expect).await?;
     let vms = Some(ScheduleTarget::Vm(done.value.id));
-    let warning = if keeps_labels { None } else { retention::warning(&app, &caller, vms, Kinds::Both).await };
+    if !keeps_labels {
+        warnings.extend(retention::warning(&app, &caller, vms, Kinds::Both).await);
+    }
+    let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
     Ok(with_warning(warning, vm_changed(StatusCode::OK, done)))
 }
 
@@ -227,8 +231,8 @@ pub(super) async fn rename(
     expect: IfMatch,
     KeyedJson { key, body }: KeyedJson<VmRename>,
 ) -> Result<Response, Failure> {
-    let done = vm_change::rename(&app, &Author::new(caller, key), name, body.name, expect).await?;
-    Ok(vm_changed(StatusCode::OK, done))
+    let done = vm_change::rename(&app, &Author::new(caller.clone(), key), name.clone(), body.name, expect).await?;
+    Ok(with_warning(references::after_rename(&app, &caller.scope, &name.name).await?, vm_changed(StatusCode::OK, done)))
 }
 
 /// Recreate a VM with a new root disk from its template.

@@ -71,13 +71,13 @@ pub(super) async fn create(
     Query(query): Query<VmCreateQuery>,
     unchecked: Unchecked,
     mut planned: Planned,
-    KeyedVm(KeyedJson { key, body }, wants_newest_machine): KeyedVm,
+    KeyedVm(KeyedJson { key, body }, stated): KeyedVm,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        let preview = vm_create::preview(&app, &caller, body, unchecked, &mut planned).await?;
+        let preview = vm_create::preview(&app, &caller, (body, stated), unchecked, &mut planned).await?;
         return Ok(planned.added_to(Json(preview).into_response()));
     }
-    let done = vm_create::run(&app, &Author::new(caller, key), (body, wants_newest_machine), unchecked).await?;
+    let done = vm_create::run(&app, &Author::new(caller, key), (body, stated), unchecked).await?;
     let vm = &done.value.vm;
     let (path, tag) = (paths::vm(paths::VM, &vm.name), conditional::of_vm(vm.id, vm.generation));
     Ok(tagged(tag, located(&path, changed(StatusCode::CREATED, done))))

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use waifud_api::backup::BackupStatus;
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
-    backup::{self, Backup, BackupSchedule, FailedBackup},
+    backup::{self, Backup, BackupSchedule, Coverage, FailedBackup},
     ids::{NodeId, VmId},
     name::{NodeName, PoolName},
     observed::VmState,
@@ -152,4 +152,23 @@ pub(crate) async fn own(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, F
         std::iter::once(None).chain(vms.map(Some)).map(one).collect()
     };
     Ok(app.consensus.read(read).await?)
+}
+
+/// The records may vouch for a backup whose repository is gone. A witness does not try the targets.
+pub(crate) async fn doubt_unreached(app: &App, all: &mut [BackupStatus]) -> Result<(), Failure> {
+    let targets = app.consensus.read(|view| view.backup_targets()).await?;
+    let reached = futures::future::join_all(targets.iter().map(|target| app.backups.reach(target))).await;
+    for (target, _) in targets.iter().zip(reached).filter(|(_, reached)| matches!(reached, Some(Err(_)))) {
+        for status in
+            all.iter_mut().filter(|status| status.newest.as_ref().is_some_and(|newest| newest.target == target.name))
+        {
+            status.failure.get_or_insert_with(|| {
+                format!("{} cannot use the target {}; see waifuctl doctor", app.name, target.name)
+            });
+            if status.state == Coverage::Ok.as_str() {
+                Coverage::Unproven.as_str().clone_into(&mut status.state);
+            }
+        }
+    }
+    Ok(())
 }

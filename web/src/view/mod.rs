@@ -33,7 +33,9 @@ pub(crate) use gauges::{gauges, is_down};
 pub(crate) use history::{audit, history};
 pub(crate) use list::VmList;
 pub(crate) use net::{net, peer as net_peer, peers as net_peers, revision as net_peer_revision};
-pub(crate) use node::{find as find_node, list as nodes, one as node, panel_url, revision as node_revision};
+pub(crate) use node::{
+    find as find_node, limit_to_scope, list as nodes, one as node, panel_url, revision as node_revision,
+};
 pub(crate) use template::{
     list as templates, one as template, resolve as resolve_template, revision as template_revision, stored_image,
     version as template_version,

@@ -15,6 +15,7 @@ use waifud_model::{
     name::NodeName,
     node::{Node, Platform},
     placement::Reserved,
+    scope::Scope,
     storage::PoolHealth,
 };
 
@@ -54,7 +55,24 @@ pub(crate) fn panel_url(app: &App, node: &Node) -> String {
 }
 
 fn device((name, source): (&DeviceName, &DeviceSource)) -> Device {
-    Device { name: name.clone(), kind: source.kind().to_owned(), source: source.to_string() }
+    Device { name: name.clone(), kind: source.kind().to_owned(), source: source.to_string(), has_hidden_vm: false }
+}
+
+/// Hides the paths of hosts from a token with a scope, and shows it which devices are not free.
+pub(crate) async fn limit_to_scope(app: &App, scope: &Scope, nodes: &mut [wire::Node]) -> Result<(), Failure> {
+    if scope.is_whole() || nodes.iter().all(|node| node.devices.is_empty()) {
+        return Ok(());
+    }
+    let mut hidden = app.consensus.read(|view| view.vms_brief()).await?;
+    hidden.retain(|brief| !brief.vm.spec.hardware.devices.is_empty() && !scope.has(&brief.vm.spec.labels));
+    for wire::Node { id, devices, .. } in nodes {
+        for device in devices {
+            let mut here = hidden.iter().map(|brief| &brief.vm).filter(|vm| vm.node == *id || vm.has_replica_on(*id));
+            device.has_hidden_vm = here.any(|vm| vm.spec.hardware.devices.contains(&device.name));
+            "hidden".clone_into(&mut device.source);
+        }
+    }
+    Ok(())
 }
 
 fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result<Vec<wire::Pool>, ReadError> {

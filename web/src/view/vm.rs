@@ -185,6 +185,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         waits: report.map(|report| report.waits.iter().collect()).unwrap_or_default(),
         changes: Vec::new(),
         fetching: None,
+        boot_warning: None,
         doing: None,
         held: None,
         ahead: None,

@@ -124,3 +124,16 @@ async fn vm_in_a_body_must_be_the_expected_one() {
         assert_eq!(answer.status, 412, "{path}: {}", answer.text());
     }
 }
+
+#[tokio::test]
+async fn delete_does_not_follow_a_rename() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    for round in 0..4 {
+        let path = format!("/api/v1/vms/db-{round}");
+        create(node, &format!("db-{round}")).await;
+        let rename = async { node.post(&format!("{path}/rename"), &format!(r#"{{"name":"saved-{round}"}}"#)).await };
+        let (renamed, deleted) = tokio::join!(rename, node.call(delete(&path)));
+        assert_ne!(renamed.status.is_success(), deleted.status.is_success(), "{}", deleted.text());
+    }
+}

@@ -33,7 +33,7 @@ macro_rules! vm_struct {
     };
     // Its fields, in the given form.
     (@stored $head:tt [$($done:tt)*] { $($(#[$doc:meta])* $name:ident {
-        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident,
+        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident, scoped: $scoped:expr,
         missing: $missing:tt, omitted: $omitted:tt, $(since: $since:expr,)?
     })* } { $($parts:tt)* } { $($table:tt)* }) => {
         $crate::vm_struct! { { @parts $head [$($done)* $(
@@ -46,7 +46,7 @@ macro_rules! vm_struct {
         )*] $($parts)* } $($table)* }
     };
     (@changed $head:tt [$($done:tt)*] { $($(#[$doc:meta])* $name:ident {
-        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident,
+        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident, scoped: $scoped:expr,
         missing: $missing:tt, omitted: $omitted:tt, $(since: $since:expr,)?
     })* } { $($parts:tt)* } { $($table:tt)* }) => {
         $crate::vm_struct! { { @parts $head [$($done)* $(
@@ -59,7 +59,7 @@ macro_rules! vm_struct {
         )*] $($parts)* } $($table)* }
     };
     (@requested $head:tt [$($done:tt)*] { $($(#[$doc:meta])* $name:ident {
-        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident,
+        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident, scoped: $scoped:expr,
         missing: $missing:tt, omitted: $omitted:tt, $($rest:tt)*
     })* } { $($parts:tt)* } { $($table:tt)* }) => {
         $crate::vm_struct! { { @parts $head [$($done)* $(
@@ -80,7 +80,7 @@ macro_rules! vm_struct {
         )*] $($parts)* } $($table)* }
     };
     (@answered $head:tt [$($done:tt)*] { $($(#[$doc:meta])* $name:ident {
-        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident,
+        type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident, scoped: $scoped:expr,
         missing: $missing:tt, $($rest:tt)*
     })* } { $($parts:tt)* } { $($table:tt)* }) => {
         $crate::vm_struct! { { @parts $head [$($done)* $(

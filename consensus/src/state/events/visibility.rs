@@ -17,7 +17,7 @@ use waifud_model::{
 };
 
 /// Parts of the names of commands whose events a scope sees only for its own VMs.
-const OF_ANY_VM: [&str; 7] = ["backup", "disk", "notify", "prune", "retention", "schedule", "sheet"];
+const OF_ANY_VM: [&str; 8] = ["backup", "device", "disk", "notify", "prune", "retention", "schedule", "sheet"];
 
 /// Checks many events, but each object only once.
 pub(super) struct Visibility<'a> {

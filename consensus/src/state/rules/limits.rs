@@ -8,20 +8,38 @@ use waifud_model::{
     limits::{TokenLimits, Usage},
     reject::Reject,
     scope::Scope,
+    settings,
     size::ByteSize,
     vm::VmSpec,
 };
 
+/// What a VM takes beside its specification.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::state) struct Extras {
+    /// The size of the disks that the command has just detached from it.
+    pub(in crate::state) detached: ByteSize,
+    pub(in crate::state) had_replica: bool,
+    pub(in crate::state) has_replica: bool,
+}
+
 /// Whether the limits of a token with this scope allow the VM `id` to change from `before` to `after`. A new VM has no
-/// `before`. `detached` is the size of the disks that the command has just detached from it.
+/// `before`. A token from before feature level 2 may have no limits.
 pub(in crate::state) fn allow(
     view: View<'_>,
-    (scope, limits): (&Scope, &TokenLimits),
+    (scope, limits): (&Scope, Option<&TokenLimits>),
     id: VmId,
     before: Option<&VmSpec>,
     after: &VmSpec,
-    detached: ByteSize,
+    Extras { detached, had_replica, has_replica }: Extras,
 ) -> Result<(), RuleError> {
+    let is_fourth = view.level()? >= level::FOURTH;
+    if let Some(setting) = before.filter(|_| is_fourth).and_then(|before| settings::loosened(before, after)) {
+        super::bad(
+            setting.name,
+            "a token with a scope can only lower this limit; an administrator can raise or remove it",
+        )?;
+    }
+    let Some(limits) = limits else { return Ok(()) };
     let had = before.map(|spec| spec.hardware.clone()).unwrap_or_default();
     match limits.forbidden_card(&had, &after.hardware) {
         None => {}
@@ -55,10 +73,11 @@ pub(in crate::state) fn allow(
     {
         return Ok(super::bad("macs", "a token with a scope cannot choose MAC addresses")?);
     }
+    let usage = |spec: &VmSpec, has_replica| Usage::of(spec).and_replica(is_fourth && has_replica);
     // A VM that comes into the scope counts like a new one.
-    let before = before.filter(|spec| scope.has(&spec.labels)).map(Usage::of).unwrap_or_default();
+    let before = before.filter(|spec| scope.has(&spec.labels)).map(|spec| usage(spec, had_replica)).unwrap_or_default();
     let counts_detached = view.level()? >= level::THIRD;
-    let after = Usage::of(after).and_disks(if counts_detached { detached } else { ByteSize::ZERO });
+    let after = usage(after, has_replica).and_disks(if counts_detached { detached } else { ByteSize::ZERO });
     // Most commands need nothing more, and the other VMs are many rows.
     if !limits.quota.restricts(before, after) {
         return Ok(());
@@ -66,7 +85,11 @@ pub(in crate::state) fn allow(
     let mut all = view.vms_brief()?;
     all.retain(|brief| scope.has(&brief.vm.spec.labels));
     let kept: ByteSize = all.iter().filter(|_| counts_detached).map(|brief| brief.vm.history.detached_size()).sum();
-    let others: Usage = all.iter().filter(|brief| brief.vm.id != id).map(|brief| Usage::of(&brief.vm.spec)).sum();
+    let others: Usage = all
+        .iter()
+        .filter(|brief| brief.vm.id != id)
+        .map(|brief| usage(&brief.vm.spec, brief.vm.moves.replica.is_some()))
+        .sum();
     let orphans = view.orphans()?.into_iter().filter(|orphans| scope.has(&orphans.labels));
     let orphaned: ByteSize = orphans.flat_map(|orphans| orphans.disks).map(|disk| disk.size).sum();
     let others = others.and_disks(kept.saturating_sub(detached) + orphaned);

@@ -57,10 +57,9 @@ pub(in crate::state) fn may_result_in(
     inside(scope, &vm.spec.labels)?;
     let detached_before = before.map(|before| before.history.detached_size()).unwrap_or_default();
     let detached = vm.history.detached_size().saturating_sub(detached_before);
-    match caller.limits() {
-        Some(limits) => limits::allow(view, (scope, limits), vm.id, before.map(|vm| &vm.spec), &vm.spec, detached),
-        None => Ok(()),
-    }
+    let had_replica = before.is_some_and(|before| before.moves.replica.is_some());
+    let extras = limits::Extras { detached, had_replica, has_replica: vm.moves.replica.is_some() };
+    limits::allow(view, (scope, caller.limits()), vm.id, before.map(|vm| &vm.spec), &vm.spec, extras)
 }
 
 /// The scope that limits a command. A session concerns only the caller's own token, and inherits its scope.

@@ -2,7 +2,10 @@
 
 use crate::{config::Config, devices};
 use std::path::PathBuf;
-use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_api::{
+    device::{DeviceChoice, FoundDevice},
+    problem::ProblemCode,
+};
 use waifud_macros::async_trait;
 use waifud_model::{
     hardware::TimeZone,
@@ -32,11 +35,16 @@ impl HostHardware for MachineHardware {
         spawn_blocking(move || devices::scan(&host)).await.map_err(|error| error.to_string())
     }
 
-    async fn choose(&self, host: Host, name: DeviceName, choice: DeviceChoice) -> Result<DeviceSource, String> {
+    async fn choose(
+        &self,
+        host: Host,
+        name: DeviceName,
+        choice: DeviceChoice,
+    ) -> Result<DeviceSource, (ProblemCode, String)> {
         let own_dirs = self.own_dirs.clone();
         spawn_blocking(move || devices::choose(&host, &name, &choice, &own_dirs))
             .await
-            .map_err(|error| error.to_string())?
+            .map_err(|error| (ProblemCode::Internal, error.to_string()))?
     }
 
     fn time_zone(&self) -> TimeZone {

@@ -150,15 +150,13 @@ impl Session {
             (false, false) => sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES | sys::VIR_MIGRATE_NON_SHARED_DISK,
         };
         let parameters = MigrateParameters {
+            // It applies to each disk.
+            bandwidth: outbound.rate.map(|rate| bandwidth(rate, migrate_disks.len())),
             migrate_disks,
             uri: uri(Channel::Memory),
             disks_uri: uri(Channel::Disks).filter(|_| copy != 0),
             dest_xml: Some(xml(0)?),
             persist_xml: Some(xml(sys::VIR_DOMAIN_XML_INACTIVE)?),
-            // In MiB per second, and for each disk.
-            bandwidth: outbound
-                .rate
-                .map(|rate| ((rate.as_bytes() >> 20) / outbound.volumes.len().max(1) as u64).max(1)),
             ..MigrateParameters::default()
         };
         // Without PAUSED, a lost last answer leaves the guest running on both hosts.
@@ -186,7 +184,29 @@ impl Session {
     }
 }
 
+/// An equal share of a rate, in MiB per second.
+fn bandwidth(rate: ByteSize, shares: usize) -> u64 {
+    ((rate.as_bytes() >> 20) / shares.max(1) as u64).max(1)
+}
+
 impl Libvirt {
+    /// Gives the memory the whole rate, once the disks are copied. libvirt puts its earlier limit back after the move.
+    async fn speed_up(&self, vm: VmId, rate: Option<ByteSize>) -> Result<()> {
+        let Some(rate) = rate else { return Ok(()) };
+        let attempt = move |session: &Session| {
+            let Some(handle) = session.active(WHAT, vm)? else { return Ok(true) };
+            let has_begun = handle.job_info().is_ok_and(|job| job.mem_processed > Some(0));
+            if has_begun {
+                handle.migrate_set_max_speed(bandwidth(rate, 1), 0).map_err(|error| refused(WHAT, vm, &error))?;
+            }
+            Ok(has_begun)
+        };
+        while !self.on_move_lane(vm, attempt).await? {
+            sleep(Duration::from_secs(1)).await;
+        }
+        Ok(())
+    }
+
     /// Returns the downtime once the guest's QEMU has ended here, if the target says that the migration is complete.
     ///
     /// libvirt answers only after it has removed the guest's network filters, which takes longer than all the rest of the
@@ -238,6 +258,13 @@ impl Migrations for Libvirt {
             }));
         }
         let (open, (done, result)) = (opener(&self.config, &self.marks, None), oneshot::channel());
+        let rate = outbound.rate.filter(|_| outbound.volumes.len() > 1);
+        let speed_up = async {
+            if let Err(error) = self.speed_up(vm, rate).await {
+                tracing::warn!(%vm, %error, "could not give a guest's memory the whole rate of its move");
+            }
+            std::future::pending().await
+        };
         let send = move || {
             drop(done.send(
                 open().map_err(HypervisorError::Unavailable).and_then(|session| session.send_guest(vm, &outbound)),
@@ -248,6 +275,7 @@ impl Migrations for Libvirt {
             biased;
             result = result => result.map_err(|error| cannot(vm, error))?,
             Some(downtime) = self.has_arrived(vm) => Ok(downtime),
+            never = speed_up => never,
             (error, ..) = futures::future::select_all(listeners) => Err(error),
         }
     }

@@ -12,6 +12,7 @@
 //! ```
 
 mod address;
+mod boot_catalog;
 mod confine;
 mod convert;
 mod dependents;

@@ -228,6 +228,13 @@ impl Store {
         blocking(move || Ok(layout.find(version).map(|(path, _)| path))).await
     }
 
+    /// Whether an image is here, and is known to be a CD that UEFI does not start.
+    pub async fn needs_bios(&self, version: Blake3) -> bool {
+        let layout = self.layout.clone();
+        let read = move || super::boot_catalog::needs_bios(&std::fs::File::open(layout.find(version)?.0).ok()?).ok();
+        matches!(blocking(move || Ok(read())).await, Ok(Some(true)))
+    }
+
     /// How a version is here, by the look of its file.
     async fn held(&self, version: Blake3) -> Result<Held, ImageError> {
         let layout = self.layout.clone();

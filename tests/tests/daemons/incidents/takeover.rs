@@ -131,6 +131,8 @@ async fn last_of_three_nodes_recovers_the_cluster() -> Result<()> {
     cluster.start_daemon(1)?;
     cluster.start_daemon(2)?;
     advice(&cluster, 2, "parted", "n3 counts, and n2 is left out").await?;
+    let problems = String::from_utf8(cluster.waifuctl(2, &["doctor", "verdict=wrong"])?.stdout)?;
+    ensure!(problems.contains("parted"), "{problems}");
     advice(&cluster, 3, "parted", "former nodes still run at 192.0.2.2").await?;
     advice(&cluster, 3, "parted", "changed through n3: on-n2").await?;
     let parted = advice(&cluster, 1, "parted", "changed through n3: on-n2").await?;

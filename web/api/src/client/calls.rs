@@ -15,7 +15,7 @@ use crate::{
     token::{
         ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated, LimitedTokenCreate,
     },
-    vm::{PlacementPreview, Vm, VmCreate, VmCreated},
+    vm::{PlacementPreview, StatedDefaults, Vm, VmCreate, VmCreated},
 };
 use reqwest::Method;
 use serde::{Serialize, de::DeserializeOwned};
@@ -77,6 +77,14 @@ fn node_path(name: &NodeName, force: bool, dry_run: bool) -> String {
     let asked = [("force", force), ("dry_run", dry_run)].into_iter().filter(|(_, asked)| *asked);
     let query: Vec<_> = asked.map(|(key, asked)| (key, asked.to_string())).collect();
     with_query(&paths::node(paths::NODE, name), &query)
+}
+
+#[derive(Serialize)]
+struct Stating<'a> {
+    #[serde(flatten)]
+    vm: &'a VmCreate,
+    #[serde(flatten)]
+    stated: StatedDefaults,
 }
 
 impl Client {
@@ -166,19 +174,32 @@ impl Client {
         vm: &VmCreate,
         key: &IdempotencyKey,
     ) -> Result<Answer<VmCreated>, ClientError> {
-        #[derive(serde::Serialize)]
-        struct Newest<'a> {
-            #[serde(flatten)]
-            vm: &'a VmCreate,
-            machine: &'static str,
-        }
-        self.post(paths::VMS.to_owned(), self.json(&Newest { vm, machine: "newest" })?, key).await
+        self.create_vm_stating(vm, StatedDefaults::among(Some(Default::default()), None), key).await
+    }
+
+    /// The same with any such values.
+    pub async fn create_vm_stating(
+        &self,
+        vm: &VmCreate,
+        stated: StatedDefaults,
+        key: &IdempotencyKey,
+    ) -> Result<Answer<VmCreated>, ClientError> {
+        self.post(paths::VMS.to_owned(), self.json(&Stating { vm, stated })?, key).await
     }
 
     /// Shows where a VM would be placed. Nothing is created.
     pub async fn preview_vm(&self, vm: &VmCreate) -> Result<Answer<PlacementPreview>, ClientError> {
+        self.preview_vm_stating(vm, StatedDefaults::default()).await
+    }
+
+    /// The dry run of [`Self::create_vm_stating`].
+    pub async fn preview_vm_stating(
+        &self,
+        vm: &VmCreate,
+        stated: StatedDefaults,
+    ) -> Result<Answer<PlacementPreview>, ClientError> {
         let path = with_query(paths::VMS, &[("dry_run", true.to_string())]);
-        self.post(path, self.json(vm)?, &IdempotencyKey::random()).await
+        self.post(path, self.json(&Stating { vm, stated })?, &IdempotencyKey::random()).await
     }
 
     /// Deletes a VM and its disks. The answer arrives when the cluster has agreed. The VM's node then still has to

@@ -13,6 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     cloud_init::{Datasource, Imds},
     hardware::CpuModel,
+    hardware::{GuestOs, MachineType},
     labels::Labels,
     name::{BridgeName, DiskName, NodeName, PoolName, VmName},
     size::ByteSize,
@@ -95,7 +96,8 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub cd: Option<TemplateSelector>,
-            /// An ISO image for a second CD drive. An installer of Windows gets the template `virtio-win`, if there is one.
+            /// An ISO image for a second CD drive. An installer of Windows gets the template `virtio-win`, if there is one,
+            /// unless this is `no-template`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub drivers_cd: Option<TemplateSelector>,
@@ -107,6 +109,22 @@ vm_struct! {
             #[serde(default = "VmCreate::default_start")]
             pub start: bool,
         }
+    }
+}
+
+/// Defaults that a request names. [`VmCreate`] cannot tell them from missing values, which the cluster or the template choose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StatedDefaults {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineType>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub os: Option<GuestOs>,
+}
+
+impl StatedDefaults {
+    /// Keeps those of the given values that are defaults.
+    pub fn among(machine: Option<MachineType>, os: Option<GuestOs>) -> Self {
+        Self { machine: machine.filter(MachineType::is_newest), os: os.filter(GuestOs::is_other) }
     }
 }
 

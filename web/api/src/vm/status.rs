@@ -29,6 +29,9 @@ pub struct VmStatus {
     /// The progress while its node fetches the template's image. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetching: Option<Fetching>,
+    /// Why its running guest cannot start from its CD. Lists omit this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_warning: Option<String>,
     /// What its owner is currently doing for the VM. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doing: Option<String>,

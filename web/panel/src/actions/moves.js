@@ -16,7 +16,8 @@ const LOOK_EVERY = 500;
 const LANE = newLane(1);
 
 /** @param {Vm} vm @param {Options} options @returns {Promise<Api.MigrationPlan>} */
-const post = (vm, options, series = {}) => send("POST", `/vms/${vm.id}/migrate${query(options)}`, undefined, { series });
+const post = (vm, options, series = {}) =>
+  send("POST", `/vms/${vm.id}/migrate${query(options)}`, undefined, { series });
 
 /** @param {Vm} vm */
 export const cancel = async (vm) => putVm(await send("DELETE", `/vms/${vm.id}/migration`));
@@ -46,7 +47,8 @@ async function planAll(vms, options) {
 }
 
 /** The order in which a node moves its VMs away. @param {readonly Vm[]} vms */
-const automaticFirst = (vms) => [...vms].sort((a, b) => Number(b.failover === "automatic") - Number(a.failover === "automatic"));
+const automaticFirst = (vms) =>
+  [...vms].sort((a, b) => Number(b.failover === "automatic") - Number(a.failover === "automatic"));
 
 /** @param {Planned[]} plans @returns {[Cell, Cell][]} */
 const linesOf = (plans) => plans.map(({ vm, to, text }) => [{ text: vm.name, shape: to ? "running" : "failed" }, text]);

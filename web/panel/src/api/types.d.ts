@@ -10,7 +10,7 @@ declare namespace Api {
   type Backup = { "added": number; "booted_at"?: Time; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
   type BackupEntry = { "kind": string; "name": string; "size": number };
   type BackupSchedule = { "cluster"?: boolean; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "target"?: string; "vm"?: string };
-  type BackupStatus = { "booted_at"?: Time; "every"?: string; "failure"?: string; "lost"?: string; "newest"?: Backup; "node"?: string; "state": string; "verified_at"?: Time; "vm"?: string };
+  type BackupStatus = { "booted_at"?: Time; "every"?: string; "failure"?: string; "lost"?: string; "newest"?: Backup; "node"?: string; "passed_over"?: string; "state": string; "verified_at"?: Time; "vm"?: string };
   type BackupTarget = { "backups": number; "deleting": number; "freed"?: number; "location": string; "name": string; "problem"?: string; "pruned_at"?: Time; "pruning"?: string; "rate"?: number; "read_only"?: boolean; "sheet_confirmed": boolean };
   type BackupTargetSet = { "access": RecoverySheet; "rate"?: number };
   type CatalogCheck = { "checksum"?: string; "size"?: number; "url": string };
@@ -27,7 +27,7 @@ declare namespace Api {
   type ClusterUpgrade = { "feature_level": number; "newest": number; "waits_for": NodeEvidence[] };
   type Datasource = ("no_cloud" | "ec2" | "open_stack");
   type Desired = ("running" | "stopped" | "paused");
-  type Device = { "kind": string; "name": string; "source": string };
+  type Device = { "has_hidden_vm"?: boolean; "kind": string; "name": string; "source": string };
   type Disk = { "name"?: string; "pool": string; "size": number };
   type DiskFile = { "format": DiskFormat; "length": number; "size": number };
   type DiskFormat = ("raw" | "qcow2" | "vmdk");
@@ -38,7 +38,7 @@ declare namespace Api {
   type ExecOutput = ({ "data": string; "type": "stdout" } | { "data": string; "type": "stderr" } | { "code": number; "type": "exited" } | { "detail": string; "type": "lost" } | { "type": "other" });
   type ExecRequest = { "command": string[]; "stdin"?: string };
   type Expiring = { "count": number };
-  type FailoverPlan = { "at"?: Time; "from": string; "on_ceph"?: boolean; "owner_answers": boolean; "silent_since"?: Time; "still_runs"?: boolean; "to": string; "undone": string[]; "vm": string };
+  type FailoverPlan = { "at"?: Time; "from": string; "obstacles"?: Obstacle[]; "on_ceph"?: boolean; "owner_answers": boolean; "silent_since"?: Time; "still_runs"?: boolean; "to": string; "undone": string[]; "vm": string };
   type Fetching = { "done": number; "total": number };
   type FieldError = { "field": string; "message": string };
   type Finding = { "acknowledged"?: boolean; "check": Check; "means"?: string; "remedy"?: string; "seen": string; "silent_node"?: string; "topic"?: string; "verdict": Verdict };
@@ -63,7 +63,7 @@ declare namespace Api {
   type Member = { "alive": boolean; "applied"?: number; "name": string; "role": NodeRole; "since"?: Time; "version"?: string };
   type MeshEnd = { "endpoint": string; "key": string };
   type Migration = { "done"?: number; "id": string; "mode": string; "phase": string; "to": string; "total"?: number };
-  type MigrationPlan = { "bytes": number; "from": string; "left_behind": string[]; "mode": string; "obstacles": Obstacle[]; "reason": string; "seconds"?: number; "snapshots": number; "task"?: string; "to"?: string; "vm": string };
+  type MigrationPlan = { "bytes": number; "erases"?: string[]; "from": string; "left_behind": string[]; "mode": string; "obstacles": Obstacle[]; "reason": string; "seconds"?: number; "snapshots": number; "task"?: string; "to"?: string; "vm": string };
   type NamedDiskFile = { "file": DiskFile; "name": string };
   type Net = { "cidr": string; "domain": string; "nodes": NodeNet[]; "peers_subnet"?: string };
   type NetPeer = { "created_at": Time; "ip": string; "key": string; "name": string };
@@ -133,7 +133,7 @@ declare namespace Api {
   type VmRename = { "name": string };
   type VmSetting = { "choices": string[]; "default": unknown; "help": string; "name": string; "since": number; "waits": boolean };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
-  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
+  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
   type VmUpdate = { "autostart"?: boolean; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "devices"?: string; "disk"?: number; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: string; "failover"?: string; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "nested"?: boolean; "net_rate"?: string; "node_labels"?: string; "os"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "secure_boot"?: boolean; "spread"?: string; "start_after"?: string; "time_zone"?: string; "tpm"?: boolean; "video_memory"?: string; "vlans"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
   type VmUpdatePreview = { "changes": Change[]; "vm": Vm };

@@ -58,7 +58,11 @@ export function deviceTable(node) {
       {
         title: "VMs",
         isLabelled: true,
-        cell: (device) => holders(device).map(({ name }, at) => [at ? ", " : "", { text: name, href: `/vms/${name}` }]),
+        cell: (device) =>
+          [
+            ...holders(device).map(({ name }) => ({ text: name, href: `/vms/${name}` })),
+            ...(device.has_hidden_vm ? ["(hidden)"] : []),
+          ].map((cell, at) => [at ? ", " : "", cell]),
       },
     ],
     actions: (device) => [

@@ -55,7 +55,11 @@ fn connects(from: &str, to: &str, port: u16) -> bool {
 }
 
 fn answers(from: &str, to: &str) -> bool {
-    let ping = ["netns", "exec", from, "busybox", "ping", "-c", "1", "-W", "10", to];
+    answers_within("10", from, to)
+}
+
+fn answers_within(seconds: &str, from: &str, to: &str) -> bool {
+    let ping = ["netns", "exec", from, "busybox", "ping", "-c", "1", "-W", seconds, to];
     Process::new("ip").args(ping).output().unwrap().status.success()
 }
 
@@ -69,7 +73,15 @@ async fn inside() {
     let [mut host, mut b, mut mesh, mut lan] = [None, Some("b"), Some("mesh"), Some("lan")].map(Listener::start);
     let source = |listener: &mut Listener| listener.wait_for("from").split(' ').nth(1).unwrap().to_owned();
 
-    assert!(connects("a", "10.77.3.3", 80) && connects("a", "10.77.3.1", 53), "with the old ARP entries");
+    ip("-n b neighbour flush all");
+    for mac in ["52:54:0a:4d:03:03", "ff:ff:ff:ff:ff:ff"] {
+        ip(&format!("-n a neighbour replace 10.77.3.3 lladdr {mac} dev eth0"));
+        assert!(!answers_within("1", "a", "10.77.3.3"), "past the router, through {mac}");
+    }
+    // An entry that no longer works expires within a minute.
+    ip("-n a neighbour delete 10.77.3.3 dev eth0");
+
+    assert!(connects("a", "10.77.3.3", 80) && connects("a", "10.77.3.1", 53), "with the old entry of the gateway");
     assert_eq!([source(&mut b), source(&mut host)], ["10.77.3.2"; 2]);
     ip("-n b addr add 239.1.1.1/32 dev eth0 autojoin");
     ip("netns exec a busybox sysctl -w net.ipv4.icmp_echo_ignore_broadcasts=1");

@@ -38,6 +38,12 @@ impl User {
             self.add_template("spare")?;
         }
         while let Some((host, disk)) = self.ledger.detached.first().cloned() {
+            let path = self.find_detached(0)?.with_context(|| format!("the detached disk {disk:x?} is not listed"))?;
+            let line = format!("POST {path}/copy?to={}", self.unused_name());
+            let made = serde_json::from_value(self.insist(&line, &Value::Null)?)?;
+            let made = self.ledger.add(made, [(None, disk.clone())].into());
+            self.read(made)?;
+
             let vm =
                 json!({ "name": self.unused_name(), "template": "spare", "node": self.cluster.hosts[host].node.name });
             let VmCreated { vm, .. } = serde_json::from_value(self.insist("POST vms", &vm)?)?;

@@ -242,23 +242,25 @@ impl User {
         self.attach(at, id, name).map(drop)
     }
 
-    /// Attaches one of the ledger's detached disks, and returns whether that was done.
-    pub(super) fn attach(&mut self, at: usize, id: VmId, name: &str) -> Result<bool> {
+    /// The API's path of one of the ledger's detached disks.
+    pub(super) fn find_detached(&mut self, at: usize) -> Result<Option<String>> {
         let (host, disk) = self.ledger.detached[at].clone();
         let listed = self.get::<HostDisks>("disks")?.map(|all| all.disks).unwrap_or_default();
         let stored = Stored::read(&self.cluster.hosts[host].dir)?;
         let fits = |found: &&HostDisk| {
             found.standing == HostDisk::UNCLAIMED && stored.disks.contains(&(found.file.clone(), disk.clone()))
         };
-        let Some(HostDisk { node, file, .. }) = listed.iter().find(fits) else {
-            self.refusal = "it is not listed as unclaimed".into();
-            return Ok(false);
-        };
+        self.refusal = "it is not listed as unclaimed".into();
+        Ok(listed.iter().find(fits).map(|HostDisk { node, file, .. }| format!("disks/{node}/{file}")))
+    }
+
+    /// Attaches one of the ledger's detached disks, and returns whether that was done.
+    pub(super) fn attach(&mut self, at: usize, id: VmId, name: &str) -> Result<bool> {
+        let Some(path) = self.find_detached(at)? else { return Ok(false) };
         self.unsettle(id)?;
-        let is_done =
-            self.command(&format!("POST disks/{node}/{file}/attach?vm={id}&disk={name}"), &Null, Repeat)?.is_some();
+        let is_done = self.command(&format!("POST {path}/attach?vm={id}&disk={name}"), &Null, Repeat)?.is_some();
         if is_done {
-            self.ledger.detached.remove(at);
+            let (_, disk) = self.ledger.detached.remove(at);
             let name = Some(name.parse()?);
             self.vm(id)?.change(|disks| drop(disks.insert(name, disk)));
         }

@@ -272,6 +272,7 @@ export function hardwareTab(vm) {
         ["CPUs", vm().cpus],
         ["Memory", size(vm().memory)],
         ["Memory can grow to", size(vm().memory_max ?? vm().memory)],
+        ["Warning", vm().status.boot_warning ?? ""],
         ["CD with drivers", vm().drivers_cd?.name ?? ""],
         ...store.settings.filter(({ waits }) => waits).map((setting) => settingFact(setting, vm())),
       ]),
