@@ -86,12 +86,10 @@ fn repeated_argument(command: &Command) -> Option<clap::Id> {
     Some(command.get_positionals().next()?.get_id().clone())
 }
 
-/// Splits the `VM@NAME` of `snapshot restore`, `keep` and `delete` into the two words that they take.
-pub(crate) fn with_snapshot_apart(args: Vec<OsString>) -> Vec<OsString> {
-    let is_valid = |args: &Vec<OsString>| crate::cli::Cli::tree().try_get_matches_from(args).is_ok();
-    let is_verb =
-        |pair: &[OsString]| pair[0] == "snapshot" && ["restore", "keep", "delete"].iter().any(|verb| pair[1] == *verb);
-    if !args.windows(2).any(is_verb) || is_valid(&args) {
+/// Splits the `VM@NAME` of the commands of `snapshot` into the two words that they take.
+pub(crate) fn with_snapshot_apart(args: Vec<OsString>, tree: fn() -> Command) -> Vec<OsString> {
+    let is_valid = |args: &Vec<OsString>| tree().try_get_matches_from(args).is_ok();
+    if !args.iter().any(|word| word == "snapshot") || is_valid(&args) {
         return args;
     }
     let split_at = |at: usize| {

@@ -51,7 +51,7 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Args)]
 #[command(
     override_usage = "waifuctl disk to-vm [OPTIONS] <FILE> <NEW>",
-    after_help = "The new VM is stopped, and on the disk's node. The disk stays as it is.",
+    after_help = "The new VM is stopped, and on the disk's node. The disk stays as it is. Of several disks, it gets only the first.",
     before_help = "Examples:
   waifuctl disk to-vm ec200000-0000-4000-8000-000000000001.qcow2 web-old"
 )]
@@ -141,7 +141,13 @@ async fn prepare(context: &Context, to: &Path) -> Result<tempfile::NamedTempFile
         Err(_) => {}
     }
     let file = tempfile::Builder::new().prefix("unfinished-export-").tempfile_in(to.parent().unwrap_or(to));
-    file.map_err(|error| Failure::File { path, source: error.kind().into() })
+    // tempfile's own error has the temporary name.
+    file.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => {
+            Failure::File { path, source: io::Error::new(error.kind(), "its directory does not exist") }
+        }
+        kind => Failure::File { path, source: kind.into() },
+    })
 }
 
 /// Passes all bytes to `write`, in pieces that are no longer than a [`HOLE`]. Returns their number.

@@ -427,7 +427,11 @@ async fn doctor_reports_problems() {
         n2|node|wrong|because
         n4|node|unknown|it does not find itself in the cluster's state"#]]
     .assert_eq(&[&shown[..4], &shown[5..]].concat().join("\n"));
-    assert_eq!(all.err, "3 problems found, 2 warnings\n");
+    assert!(
+        all.err.contains("n1 disk: try: make room\n") && all.err.ends_with("\n3 problems found, 2 warnings\n"),
+        "{}",
+        all.err
+    );
     let one = fake.run(&["doctor", "--node", "n1", "verdict=well", "-o", "json"]).await;
     assert_eq!(one.code, 1, "filtered problems still count");
     assert_eq!(serde_json::from_str::<Value>(&one.out).unwrap()[0]["check"], "libvirt");

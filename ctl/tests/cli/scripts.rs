@@ -144,7 +144,12 @@ async fn delete_without_terminal_needs_yes() {
     "#]].assert_eq(&ended.err);
     assert_eq!(
         fake.asked(),
-        ["GET /api/v1/vms/web-1", "DELETE /api/v1/vms/web-1?dry_run=true", "GET /api/v1/vms/web-1/snapshots"]
+        [
+            "GET /api/v1/vms/web-1",
+            "DELETE /api/v1/vms/web-1?dry_run=true",
+            "GET /api/v1/vms/web-1/snapshots",
+            "GET /api/v1/session"
+        ]
     );
 }
 

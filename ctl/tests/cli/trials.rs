@@ -41,7 +41,11 @@ async fn dry_run_reports_protected_vms() {
     .assert_eq(&ended.err);
     let ended = fake.run(&["delete", "--dry-run", "web-1", "db-1", "-o", "name"]).await;
     assert_eq!((ended.code, ended.out.as_str()), (8, "web-1\n"), "{}", ended.err);
-    assert!(ended.err.starts_with("would delete web-1 on n2 (10 GiB) with its root disk and data\n"), "{}", ended.err);
+    assert!(
+        ended.err.starts_with("would delete web-1 on n2 (10.0 GiB) with its root disk and data\n"),
+        "{}",
+        ended.err
+    );
     let earnest = fake.run(&["delete", "db-1"]).await;
     assert_eq!(earnest.code, 1, "it is refused before the prompt: {}", earnest.err);
     assert!(earnest.err.contains("[protected]") && !earnest.err.contains("--yes"), "{}", earnest.err);

@@ -5,8 +5,20 @@ use waifud_model::{ids::SnapshotId, vm::Vm};
 use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _, Which};
 
 impl Jobs {
+    /// None if files are lost or damaged, so that the new owner could never get what is left.
+    pub(super) async fn strand_if_whole(&self, vm: &Vm) -> Result<Option<Vec<Which>>> {
+        let is_broken = |snapshot: &Snapshot| snapshot.kind == SnapshotKind::Stranded && snapshot.incomplete;
+        match self.strand(vm).await {
+            Ok(saved) if !self.pools.snapshots(vm.id).await?.iter().any(is_broken) => Ok(Some(saved)),
+            Ok(_) | Err(JobError::Volume(VolumeError::Tree { .. })) => {
+                Ok(self.pools.check_available().await.map(|()| None)?)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the disks that are in a snapshot now. The guest is off, and the caller has locked the disks.
-    pub(super) async fn strand(&self, vm: &Vm) -> Result<Vec<Which>> {
+    async fn strand(&self, vm: &Vm) -> Result<Vec<Which>> {
         let all = self.pools.complete_snapshots(vm.id).await?;
         // A point is sent after all that is older.
         let sent = all.iter().find(|snapshot| snapshot.is_point()).map_or(0, |oldest| oldest.number);

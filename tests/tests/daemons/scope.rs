@@ -146,7 +146,7 @@ async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
     }
     assert!(team("replicate app")?.err.contains("quota"));
     assert!(ctl(cluster, "set secret --start-after later")?.contains("there is no VM later"));
-    ctl(cluster, "set db --start-after secret")?;
+    assert!(ctl(cluster, "set db --start-after secret")?.contains("can read the name secret"));
     assert!(ctl(cluster, "rename secret project-x")?.contains("keeps the name secret"));
     assert!(!team("show db -o json")?.out.contains("project-x"));
 

@@ -96,6 +96,22 @@ async fn node_whose_disk_has_failed_becomes_the_replica() -> Result<()> {
         sh(cluster, node, remedy)?;
         assert!(content(cluster, "db")? == *before);
     }
+    ctl(cluster, "disk add db data 4M")?;
+    // What is left then cannot be handed in.
+    for (node, failure) in [(2, "echo '{' | tee small/*.tree.json"), (3, "rm $(ls -S small/*.qcow2 | head -1)")] {
+        let has_data = || ctl(cluster, "failover db --force --dry-run").ok().filter(|plan| !plan.contains("data"));
+        wait("the replica", async || has_data()).await?;
+        sh(cluster, node, failure)?;
+        ctl(cluster, "failover db --force --yes")?;
+        let is_kept = || sh(cluster, node, "grep -q 'has_snapshots.: true' volumes/moved/*.json").ok();
+        wait("the rest to be set aside", async || is_kept()).await?;
+        shows(cluster, "disk list --unclaimed", "db.moved-").await?;
+        if node == 2 {
+            // It takes the room.
+            shows(cluster, "show db", "above its reserve").await?;
+        }
+        ctl(cluster, "disk delete db.moved-* --yes")?;
+    }
     has_replica().await?;
     ctl(cluster, "failover db --force --yes")?;
     assert!(content(cluster, "db")? == *before);
@@ -116,4 +132,16 @@ async fn damaged_file_that_stops_the_daemon_is_named() -> Result<()> {
         assert!(output.contains(&format!("{file} is damaged")) && output.contains("delete"), "{output}");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_record_hides_no_other_deleted_vm() -> Result<()> {
+    let cluster = &three_with_template().await?;
+    for name in ["db", "web"] {
+        ctl(cluster, &format!("create -t disk -n {name} -m 64M -d 16M -N n1 --no-start"))?;
+        ctl(cluster, &format!("snapshot create {name}"))?;
+        ctl(cluster, &format!("delete {name} --yes"))?;
+    }
+    sh(cluster, 1, "truncate -s 1 $(grep -l 'name.: .web' volumes/deleted/*/vm.json)")?;
+    ctl(cluster, "undelete db").map(drop)
 }

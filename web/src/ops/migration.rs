@@ -237,6 +237,7 @@ fn described(app: &App, vm: &Vm, migration: &Migration, reason: String, survey: 
     let mut left_behind: Vec<_> =
         vm.history.detached.iter().map(|disk| format!("the detached disk {} ({note})", disk.name)).collect();
     left_behind.extend(survey.leaves_snapshots.then(|| "its snapshots".to_owned()));
+    left_behind.extend(survey.incomplete.iter().map(|name| format!("the incomplete snapshot {name}")));
     left_behind
         .extend(vm.spec.hardware.has_user_disks().then(|| "the originals of its disks outside the pools".to_owned()));
     MigrationPlan {

@@ -166,6 +166,8 @@ pub struct Survey {
     pub per_second: Option<ByteSize>,
     pub snapshots: u32,
     pub leaves_snapshots: bool,
+    /// The snapshots that cannot move, because they lack a disk.
+    pub incomplete: Vec<SnapshotName>,
     /// Whether both nodes share one of the VM's pools. All that it has there goes along.
     pub has_shared: bool,
     /// Reasons and their remedies.

@@ -67,9 +67,13 @@ pub(super) async fn update(
         return Ok(tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response()));
     }
     let mut warnings = references::warnings(&app, &caller.scope, &body).await?;
+    let may_disclose = body.start_after.is_some() && caller.scope.is_whole();
     let keeps_labels = body.labels == Default::default();
     let done = vm_change::update(&app, &Author::new(caller.clone(), key), name, body, expect).await?;
     let vms = Some(ScheduleTarget::Vm(done.value.id));
+    if may_disclose {
+        warnings.extend(references::disclosure(&app, done.value.id).await?);
+    }
     if !keeps_labels {
         warnings.extend(retention::warning(&app, &caller, vms, Kinds::Both).await);
     }

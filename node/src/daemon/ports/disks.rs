@@ -199,7 +199,7 @@ impl Disks for NodeDisks {
             });
         }
         let (run_time, records) =
-            self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.list()?)))).await?;
+            self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.readable()?)))).await?;
         found.extend(self.departed(&node, run_time).await?);
         let mut deleted = self.pools().await?.deleted_disks().await?;
         // Without these, a VM whose pool is away would seem to be gone.
@@ -254,7 +254,7 @@ impl Disks for NodeDisks {
         if let Some(departure) =
             self.pools().await?.departures().await?.iter().find(|departure| departure.file() == file)
         {
-            return Ok(self.pools().await?.purge_departed(departure).await?);
+            return self.pools().await?.purge_departed(departure).await.map_err(refused);
         }
         let disk = self.unused(file).await?;
         let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;

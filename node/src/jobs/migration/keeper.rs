@@ -104,12 +104,13 @@ impl Migrator {
         jobs.sync_state().await?;
         jobs.notes.note_departure(vm.id).await?;
         let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == self.me);
-        let saved = if replica.is_some() { jobs.strand(vm).await? } else { Vec::new() };
+        let saved = if replica.is_some() { jobs.strand_if_whole(vm).await? } else { None };
         self.reconciler.release_address(vm.id, vm.ip).await?;
         self.remove_guest(vm.id).await?;
-        match replica {
-            Some(replica) => Ok(jobs.pools.step_back(vm.id, &saved, replica.id).await?),
-            None => Ok(jobs.pools.depart_by_takeover(vm).await?),
+        match (replica, saved) {
+            (Some(replica), Some(saved)) => Ok(jobs.pools.step_back(vm.id, &saved, replica.id).await?),
+            (Some(_), None) => Ok(jobs.pools.depart_for_good(vm).await?),
+            (None, _) => Ok(jobs.pools.depart_by_takeover(vm).await?),
         }
     }
 

@@ -122,7 +122,7 @@ impl Migrator {
             pools: load.needed.keys().cloned().collect(),
             needed: load.needed.clone(),
             shared: load.route.shared.clone(),
-            leaves_snapshots: load.leaves_snapshots,
+            leaves_snapshots: load.leaves_snapshots || !load.incomplete.is_empty(),
             has_left: false,
             replica: replica.map(|replica| replica.id),
         };

@@ -19,13 +19,13 @@ use waifud_common::causes::chain;
 use waifud_model::{
     failover::{is_on_ceph, is_shared},
     migration::Migration,
-    name::PoolName,
+    name::{PoolName, SnapshotName},
     node::Node,
     size::ByteSize,
     storage::{DiskSet, PoolKind, PoolRecord},
     vm::Vm,
 };
-use waifud_storage::volumes::{Cargo, Route, VolumeError};
+use waifud_storage::volumes::{Cargo, Route, SnapshotKind, VolumeError};
 use waifud_web::ports::Survey;
 
 /// Enough to fill a connection's window twice.
@@ -39,6 +39,8 @@ pub(super) struct Load {
     pub(super) cargo: Cargo,
     pub(super) route: Route,
     pub(super) leaves_snapshots: bool,
+    /// The snapshots that stay behind in any case, because they lack a disk.
+    pub(super) incomplete: Vec<SnapshotName>,
     /// About how many bytes each pool of the target gets.
     pub(super) needed: BTreeMap<PoolName, ByteSize>,
     nodes: [Node; 2],
@@ -115,8 +117,13 @@ impl Migrator {
             needed.values_mut().for_each(|bytes| *bytes = ByteSize::ZERO);
         }
         let leaves_snapshots = !is_whole && cargo.snapshots > 0;
+        let mut all = self.jobs.pools.snapshots(vm.id).await?;
+        all.retain(|snapshot| {
+            snapshot.incomplete && matches!(snapshot.kind, SnapshotKind::Manual | SnapshotKind::Stranded)
+        });
         Ok(Load {
             cargo,
+            incomplete: all.into_iter().map(|snapshot| snapshot.name).collect(),
             route: Route { pools, is_whole, point: None, shared },
             leaves_snapshots,
             needed,
@@ -141,6 +148,7 @@ impl Migrator {
             is_on,
             bytes: load.bytes(),
             needed: load.needed.clone(),
+            incomplete: load.incomplete.clone(),
             snapshots,
             leaves_snapshots: load.leaves_snapshots,
             has_shared: !load.route.shared.is_empty(),

@@ -78,12 +78,19 @@ impl Deleted {
         Ok(found)
     }
 
+    /// For lists that people read, where one damaged record must not hide the others.
+    pub fn readable(&self) -> Result<Vec<(VmId, Record)>> {
+        let ids = names_in(&self.0)?.into_iter().filter_map(|name| name.parse().ok());
+        Ok(ids.filter_map(|id| Some((id, self.find(id).ok()??))).collect())
+    }
+
     pub fn find(&self, vm: VmId) -> Result<Option<Record>> {
         if !lock(&self.1).has(vm) {
             return Ok(None);
         }
         let path = self.dir(vm).join(RECORD);
-        let remedy = "delete it. Its VM cannot be undeleted then, and the disks stay until waifuctl disk delete";
+        let remedy = "delete it; its VM cannot be undeleted then. Files that you move from deleted/ID to the top of their pool \
+                      are listed as unclaimed, for waifuctl disk to-vm";
         files::read_json(&path, remedy).map_err(at("read", &self.0))
     }
 

@@ -334,7 +334,11 @@ impl Pool for DirPool {
         // These files never return, so they are made readable where they are.
         if let Area::Moved(_) = area {
             let files = self.files_in(area, vm);
-            for (name, layer) in on_thread(&files, VmFiles::tree).await?.files {
+            let tree = match on_thread(&files, VmFiles::tree).await {
+                Err(VolumeError::Tree { .. }) => return Ok(()),
+                tree => tree?,
+            };
+            for (name, layer) in tree.files {
                 if let Some(parent) = layer.parent.filter(|_| files.path(&name).exists()) {
                     self.tool.rebase(vm, &files.path(&name), &files.path(&parent)).await?;
                 }

@@ -22,7 +22,6 @@ use super::{
     pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     work::{Result, Source, names_in, on_thread, unique},
 };
-
 use client::{Client, Programs, if_exists};
 use futures::future::try_join_all;
 use images::{Memory, OURS, part_name};
@@ -169,7 +168,6 @@ impl Pool for RbdPool {
                     return Err(VolumeError::Unusable { path: self.pool.clone().into(), why });
                 }
                 let mark = if_exists(self.text(&["rados", "get", &self.mark(), "-"]).await)?.unwrap_or_default();
-
                 (Instant::now(), Examined { id: id.to_owned(), mark: mark.trim().to_owned(), ..self.health().await? })
             }
         };

@@ -26,6 +26,9 @@ pub struct Route {
 /// The snapshots that a node has of a VM.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Holdings {
+    /// How much of the VM each directory can hold above its reserve. Only before the first copy.
+    #[serde(default)]
+    pub room: BTreeMap<PoolName, ByteSize>,
     /// See [`Deleted::run_time`](super::Deleted::run_time).
     pub(super) run_time: u64,
     /// Oldest first.

@@ -26,8 +26,10 @@ const CHUNK: u64 = 1 << 20;
 /// A disk is compared with its replica in so many parts: one for each hour of a week.
 pub const SLICES: u64 = 7 * 24;
 
-/// How many pieces are compared at once. The pool's reserve is checked that often.
+/// How many pieces are compared at once.
 const WINDOW: usize = 64;
+/// The pool's reserve is checked before each window, and after so many written pieces. Guests are paused when half of it is gone.
+const CHECK_EVERY: u64 = 8;
 
 /// An open disk whose calls run on a thread that may block.
 pub(super) struct Blocking<'a>(pub(super) Option<Box<dyn OpenDisk>>, pub(super) &'a Path);
@@ -199,6 +201,7 @@ pub(super) async fn receive(
     let had = if is_whole { disk.chunks().await? } else { Vec::new() };
     let may_have_data = |start: u64| !is_whole || contains(&had, start / CHUNK);
     receiver.wire.answer(&had).await?;
+    let mut written: u64 = 0;
     loop {
         let window: Vec<Range<u64>> = receiver.wire.receive().await?;
         if window.is_empty() {
@@ -206,6 +209,7 @@ pub(super) async fn receive(
             disk.close().await?;
             return receiver.wire.answer(window).await;
         }
+
         receiver.check_room().await?;
         let known: Vec<_> = window.into_iter().map(|piece| may_have_data(piece.start).then_some(piece)).collect();
         let digests = disk.run("read", move |disk| {
@@ -215,6 +219,10 @@ pub(super) async fn receive(
         receiver.wire.answer(digests.await?).await?;
         while let Some((start, digest)) = receiver.wire.receive::<Option<(u64, Blake3)>>().await? {
             let (bytes, has_data) = (receiver.wire.bytes().await?, may_have_data(start));
+            written += 1;
+            if written.is_multiple_of(CHECK_EVERY) {
+                receiver.check_room().await?;
+            }
             let write = move |disk: &mut dyn OpenDisk| {
                 let piece = start..start + bytes.len() as u64;
                 let old = has_data.then(|| read(disk, &piece)).transpose()?;

@@ -200,9 +200,9 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         }
         if let Some(Replica { name: node, .. }) = &old.moves.replica {
             notes.push(format!(
-                "the replica on {node} stays with {renamed}; it may be newer: waifuctl failover {renamed} --dry-run. \
+                "the replica on {node} stays with {renamed}; it may be newer: waifuctl failover {} --dry-run. \
                  The restored VM has none until: waifuctl replicate {}",
-                old.name
+                old.id, old.name
             ));
         }
         let power = match old.desired {

@@ -54,7 +54,8 @@ impl Departure {
 
 pub(super) fn departures_in(default_pool: &Path) -> Result<Vec<Departure>> {
     let dir = &default_pool.join(MOVED);
-    let remedy = "delete it, and the old copy of a VM that has the same name below moved in the pools";
+    let remedy = "delete it. The old copy of a VM in moved/ID in the pools is then kept, but no longer listed; it may have \
+                  snapshots that exist nowhere else";
     let names = names_in(dir)?;
     let records = names.iter().filter(|name| name.strip_suffix(".json").is_some_and(|id| id.parse::<TaskId>().is_ok()));
     records.filter_map(|name| files::read_json(&dir.join(name), remedy).map_err(at("read", dir)).transpose()).collect()
@@ -96,8 +97,13 @@ impl Pools {
         // This node may have been its replica once, and what is here is none.
         let note = note_of(vm.id);
         on_thread(&self.records, move |records| records.set(&note, None)).await?;
+        self.leave(vm.id, |disk| !self.is_shared(&disk.pool)).await?;
+        self.depart_for_good(vm).await
+    }
+
+    /// Sets aside what a VM has in this node's own pools after a failover, until a user deletes it.
+    pub async fn depart_for_good(&self, vm: &Vm) -> Result<()> {
         let is_own = |pool: &PoolName| !self.is_shared(pool);
-        self.leave(vm.id, |disk| is_own(&disk.pool)).await?;
         // The same id, if this is repeated.
         let Blake3(digest) = Blake3::of(format!("{} {}", vm.id, vm.moves.epoch).as_bytes());
         let id = TaskId::from_random(u64::from_be_bytes(std::array::from_fn(|at| digest[at])));

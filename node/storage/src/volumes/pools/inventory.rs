@@ -106,7 +106,7 @@ impl Pools {
         }
     }
 
-    pub(super) async fn check_available(&self) -> Result<()> {
+    pub async fn check_available(&self) -> Result<()> {
         self.statuses().await.into_iter().try_for_each(|status| status.available().map(drop))
     }
 

@@ -9,11 +9,12 @@ use crate::volumes::{
     sync,
     work::{Result, on_thread},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_model::{
     digest::Blake3,
     ids::{SnapshotId, TaskId, VmId},
     name::PoolName,
+    size::ByteSize,
 };
 
 pub(super) fn note_of(vm: VmId) -> String {
@@ -38,6 +39,16 @@ impl Pools {
         mut theirs: Holdings,
         sender: &mut Sender,
     ) -> Result<bool> {
+        // A first copy that cannot fit would fill the other pool in each round.
+        if !theirs.room.is_empty() {
+            for (pool, needed) in self.cargo(vm, &point.disks).await?.disk_bytes {
+                if let Some(room) = theirs.room.get(&pool).filter(|room| **room < needed) {
+                    return Err(VolumeError::Target(format!(
+                        "it needs {needed}, but pool {pool} has {room} above its reserve"
+                    )));
+                }
+            }
+        }
         let mut ours = self.all_snapshots(vm).await?;
         ours.retain(|snapshot| snapshot.is_lasting() || snapshot.is_point());
         let twin = |other: &Snapshot| ours.iter().find(|own| own.is(other));
@@ -120,12 +131,30 @@ impl Pools {
             self.all_snapshots(vm).await?.into_iter().partition(|snapshot| snapshot.incomplete);
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         let mut altered = BTreeSet::new();
-        for (_, pool) in self.available().await {
+        let mut room = BTreeMap::new();
+        for (name, pool) in self.available().await {
             if let Some(directory) = pool.directory() {
+                if complete.is_empty() {
+                    let status = self.after_moves(name, Some(vm)).await?;
+                    let here: ByteSize = pool
+                        .inventory(Area::Live)
+                        .await?
+                        .iter()
+                        .filter(|item| item.vm == vm)
+                        .map(|item| item.used)
+                        .sum();
+                    room.insert(name.clone(), (status.room.free + here).saturating_sub(status.reserve()));
+                }
                 altered.extend(directory.altered(vm).await?);
             }
         }
-        Ok(Holdings { run_time, altered, complete, partial: partial.iter().map(|snapshot| snapshot.id).collect() })
+        Ok(Holdings {
+            room,
+            run_time,
+            altered,
+            complete,
+            partial: partial.iter().map(|snapshot| snapshot.id).collect(),
+        })
     }
 
     pub async fn complete_snapshots(&self, vm: VmId) -> Result<Vec<Snapshot>> {

@@ -223,12 +223,14 @@ impl Host {
             ceph.guests.push(Guest { host: self.number, epoch, is_alive: true, is_running });
             ceph.guests.len() - 1
         };
+        // QEMU has the images open, and waifud has not learnt that yet.
+        self.step(20).await;
         let names = json!(images.iter().map(Image::to_string).collect::<Vec<_>>()).to_string();
         *lock(&self.stale) = (self.bug == Some(Bug::NoCheckOfNames)).then_some(names);
         let registered = pool.register(vm, &images.iter().map(|image| pool.volume(image).path).collect()).await;
         *lock(&self.stale) = None;
         registered?;
-        self.step(10).await;
+        self.step(30).await;
         lock(&self.ceph).guests[guest].is_running = true;
         Ok(true)
     }
@@ -251,7 +253,8 @@ impl Host {
 #[async_trait]
 impl Client for Host {
     async fn run(&self, command: &[&str], _: &[u8]) -> Result<Vec<u8>> {
-        self.step(5).await;
+        // Most races need another host to act just before a rename.
+        self.step(if command[1] == "rename" { 40 } else { 5 }).await;
         let answer = {
             let mut ceph = lock(&self.ceph);
             if ceph.chance(3) {
