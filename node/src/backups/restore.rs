@@ -23,7 +23,7 @@ use waifud_model::{
     storage::DiskSet,
     vm::Vm,
 };
-use waifud_storage::volumes::{DomainNote, Volumes as _, Which};
+use waifud_storage::volumes::{DomainNote, VolumeError, Volumes as _, Which};
 use waifud_tasks::{Kind, Object, Task};
 
 /// How often a restore checks that its pool still has the reserve that running guests need.
@@ -37,6 +37,8 @@ pub(super) fn unfinished(dir: &Path) -> Vec<VmId> {
     });
     entries.into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
+
+const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Backups {
     /// The VM in a backup, and the architecture of its node.
@@ -189,7 +191,14 @@ impl Backups {
                 self.node.jobs.hypervisor.end_trial(vm).await?;
                 logs.remove(vm).map_err(|error| Error::File(logs.path(vm), error))?;
             }
-            self.node.jobs.pools.remove(vm).await?;
+            // The program that wrote a disk ends a moment after the failure.
+            let until = tokio::time::Instant::now() + CLOSED_WITHIN;
+            while let Err(error) = self.node.jobs.pools.remove(vm).await {
+                if !matches!(error, VolumeError::InUse { .. }) || tokio::time::Instant::now() > until {
+                    return Err(error.into());
+                }
+                tokio::time::sleep(CLOSED_WITHIN / 50).await;
+            }
             self.note(vm, false).await
         };
         if let Err(error) = removed.await {

@@ -156,7 +156,5 @@ async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
     for line in ["device list", "node show n1 -o json", "events --since 1h -o json", "doctor -o json"] {
         assert!(!team(line)?.out.contains(text(shared.path())), "{line}");
     }
-    ctl(cluster, "set project-x --device files")?;
-    assert!(team("device list")?.out.contains("(hidden)"));
     Ok(())
 }

@@ -125,3 +125,17 @@ async fn tokens_from_the_first_level_keep_their_rights() {
     "#]]
     .assert_eq(&node.post("/api/v1/tokens", r#"{"role":"operator","max_cpus":8}"#).await.summary());
 }
+
+#[tokio::test]
+async fn device_of_a_hidden_vm_does_not_look_free() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    crate::placement::raise_to_newest(node).await;
+    let path = format!("/api/v1/nodes/{}", node.app.name);
+    assert_eq!(node.post(&format!("{path}/devices/stick?kind=usb&id=1-2"), "").await.status, 200);
+    let made = node.post("/api/v1/vms", r#"{"template":"tiny","memory":"64M","devices":"stick"}"#).await;
+    assert_eq!(made.status, 201, "{}", made.text());
+    let shown = Bearer::of(node, "viewer").await.ask(crate::fixture::get(&path)).await.json();
+    let expected = serde_json::json!([{ "name": "stick", "kind": "usb", "source": "hidden", "has_hidden_vm": true }]);
+    assert_eq!(shown["devices"], expected);
+}

@@ -40,13 +40,16 @@ impl Pools {
         sender: &mut Sender,
     ) -> Result<bool> {
         // A first copy that cannot fit would fill the other pool in each round.
-        if !theirs.room.is_empty() {
-            for (pool, needed) in self.cargo(vm, &point.disks).await?.disk_bytes {
-                if let Some(room) = theirs.room.get(&pool).filter(|room| **room < needed) {
-                    return Err(VolumeError::Target(format!(
-                        "it needs {needed}, but pool {pool} has {room} above its reserve"
-                    )));
-                }
+        for pool in Which::all(&point.disks).into_iter().map(|(_, pool, _)| pool).collect::<BTreeSet<_>>() {
+            let Some(room) = theirs.room.get(&pool) else { continue };
+            let mut items = self.pool(&pool).await?.inventory(Area::Live).await?;
+            items
+                .retain(|item| item.vm == vm && item.which.iter().any(|which| Which::of(&point.disks).contains(which)));
+            let needed: ByteSize = items.iter().map(|item| item.used).sum();
+            if needed > *room {
+                return Err(VolumeError::Target(format!(
+                    "it needs {needed}, but pool {pool} has {room} above its reserve"
+                )));
             }
         }
         let mut ours = self.all_snapshots(vm).await?;
