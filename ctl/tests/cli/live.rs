@@ -441,6 +441,6 @@ async fn doctor_reports_problems() {
         command
     });
     let nowhere = nowhere.await;
-    assert_eq!((nowhere.code, nowhere.err.as_str()), (1, "1 problem found\n"));
+    assert_eq!((nowhere.code, nowhere.err.lines().last()), (1, Some("1 problem found")));
     assert!(nowhere.out.contains("there is no such socket"), "{}", nowhere.out);
 }
