@@ -105,8 +105,8 @@ async fn disks_are_kept(cluster: &mut Cluster, guest: &Guest) -> Result<()> {
         let daemon = cluster.daemon(1);
         waifud_tests::lab::eventually("the log entry of kept disks", SOON, || is_logged(&daemon.log()).then_some(()))?;
     }
-    let path = format!("{DATA}/volumes/{}.qcow2", guest.id);
-    wait("the doctor to list the disk", async || doctor(cluster).ok()?.contains(&path).then_some(())).await
+    let file = format!("{}.qcow2 (", guest.id);
+    wait("the doctor to list the disk", async || doctor(cluster).ok()?.contains(&file).then_some(())).await
 }
 
 fn doctor(cluster: &Cluster) -> Result<String> {

@@ -49,6 +49,7 @@ const ASSEMBLED = {
   "send(method, `/vms/": ["PUT /vms/{name}/replica", "DELETE /vms/{name}/replica"],
   'request("/session", { method: "DELETE" })': ["DELETE /session"],
   "/exec`, init)": ["POST /vms/{name}/exec"],
+  "}/export$": ["GET /vms/{name}/export", "GET /disks/{node}/{file}/export"],
 };
 
 const read = (path) => readFileSync(new URL(path, import.meta.url), "utf8");
