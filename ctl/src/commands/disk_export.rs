@@ -16,6 +16,7 @@ use std::{
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
 };
+use tokio::signal::unix::{SignalKind, signal};
 use waifud_api::{
     client::Backup,
     disk::{DiskCopyQuery, ExportFormat, ExportQuery, HostDisk},
@@ -116,9 +117,13 @@ pub(super) async fn run(context: &Context, Args { source, disk, to, format }: Ar
         };
         receive(context.value(answer), write, phase.meter()).await
     };
+    // Without a handler, the unfinished file would stay.
+    let mut terminate = signal(SignalKind::terminate()).map_err(fault)?;
+    let stopped = || Failure::ended(Exit::TimedOut, "stopped the export", "run the command again");
     let length = tokio::select! {
         length = download => length?,
-        () = wait::given_up(context) => return Err(Failure::ended(Exit::TimedOut, "stopped the export", "run the command again")),
+        () = wait::given_up(context) => return Err(stopped()),
+        _ = terminate.recv() => return Err(stopped()),
     };
     if let Some(file) = file {
         file.as_file().set_len(length).and_then(|()| file.as_file().sync_all()).map_err(fault)?;

@@ -146,9 +146,13 @@ async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
     }
     assert!(team("replicate app")?.err.contains("quota"));
     assert!(ctl(cluster, "set secret --start-after later")?.contains("there is no VM later"));
-    assert!(ctl(cluster, "set db --start-after secret")?.contains("can read the name secret"));
-    assert!(ctl(cluster, "rename secret project-x")?.contains("keeps the name secret"));
-    assert!(!team("show db -o json")?.out.contains("project-x"));
+    ctl(cluster, "set app --start-after db,secret")?;
+    ctl(cluster, "rename secret secret-x")?;
+    for line in ["show app", "list", "history app", "set app --start-after= --dry-run", "set app --start-after="] {
+        let read = team(&format!("{line} -o json"))?;
+        assert!(read.code == 0 && !read.out.contains("secret"), "{read:?}");
+    }
+    assert!(ctl(cluster, "show app -o json")?.contains(r#""secret-x""#));
 
     let shared = tempfile::tempdir_in("/var/tmp")?;
     assert_eq!(admin(cluster, &["device", "add", "files", "--node", "n1", "--dir", "/absent"])?.code, 2);

@@ -41,7 +41,7 @@ pub(crate) async fn run(
         return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
     }
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return attached(app, committed, &file).await;
+        return attached(app, author, committed, &file).await;
     }
     let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
@@ -72,7 +72,7 @@ pub(crate) async fn run(
     let renamed = app.disks.rename(&file, vm.id, added).await.map_err(Failure::Disks)?;
     let command = Command::ChangeVm { vm: vm.id, change: Box::new(change), expect: Some(vm.generation) };
     match author.propose(&app.consensus, command).await {
-        Ok(committed) => attached(app, committed, &file).await,
+        Ok(committed) => attached(app, author, committed, &file).await,
         Err(failure) => {
             if matches!(failure, Failure::Rejected { .. }) {
                 app.disks.rename_back(&renamed, &file).await.map_err(Failure::Disks)?;
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn attached(app: &App, committed: Committed, file: &str) -> Result<Response, Failure> {
+async fn attached(app: &App, author: &Author, committed: Committed, file: &str) -> Result<Response, Failure> {
     app.disks.forget_detached(file).await;
-    Ok(vm_changed(StatusCode::OK, shown(app, expect(committed, vm_of)?).await?))
+    Ok(vm_changed(StatusCode::OK, shown(app, &author.scope, expect(committed, vm_of)?).await?))
 }

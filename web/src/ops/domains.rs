@@ -44,7 +44,7 @@ pub(crate) async fn import(
 ) -> Result<Done<wire::Vm>, Failure> {
     // The domain may be gone when a request is repeated.
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return shown(app, propose::expect(committed, vm_of)?).await;
+        return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
     }
     let refuse = |field, why| Err(Failure::Field { field, why });
     let Some(OwnDomain { shown: domain, spec }) = list(app, node, Some(uuid)).await?.pop() else {
@@ -69,10 +69,10 @@ pub(crate) async fn import(
     if query.dry_run {
         let preview = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
         propose::dry_run(&app.consensus, &author.scope, level::SECOND, move |view| view.try_import(&create)).await?;
-        return shown(app, Done::unchanged(&app.consensus, preview)).await;
+        return shown(app, &author.scope, Done::unchanged(&app.consensus, preview)).await;
     }
     let committed = author.propose(&app.consensus, Command::Storage(StorageCommand::Import(Box::new(create)))).await?;
-    shown(app, propose::expect(committed, vm_of)?).await
+    shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
 
 pub(crate) async fn release(
@@ -103,7 +103,7 @@ pub(crate) async fn release(
         let command = Command::Storage(StorageCommand::Release { vm: id, expect });
         propose::expect(author.propose(&app.consensus, command).await?, vm_of)?
     };
-    Ok(shown(app, done).await?.map(|vm| Release { vm, domain, changes }))
+    Ok(shown(app, &author.scope, done).await?.map(|vm| Release { vm, domain, changes }))
 }
 
 /// Deletes a VM with the files of its disks outside the pools.

@@ -154,7 +154,11 @@ pub(crate) async fn run(
         return Err(move_instead());
     }
     let no_copy = || {
-        let remedy = format!("bring {from} back, or: waifuctl backup restore {name}");
+        let remedy = if owner_answers {
+            format!("waifuctl migrate {name} --to {to} --restart")
+        } else {
+            format!("bring {from} back, or: waifuctl backup restore {name}")
+        };
         conflict(ProblemCode::Invalid, format!("{to} has no complete copy of {name}"), remedy)
     };
     point.ok_or_else(no_copy)?;

@@ -264,7 +264,7 @@ pub(crate) async fn cancel(
     IfMatch(expect): IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return shown(app, propose::expect(committed, vm_of)?).await;
+        return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
     }
     let (vm, _) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
     let id = vm.id;
@@ -274,7 +274,7 @@ pub(crate) async fn cancel(
     let committed =
         author.propose(&app.consensus, Command::Migration(MigrationCommand::Cancel(id, current.id))).await?;
 
-    shown(app, propose::expect(committed, vm_of)?).await
+    shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
 
 /// Cancels the move with this id. None if there is no such move in the author's scope.

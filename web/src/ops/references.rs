@@ -3,7 +3,6 @@
 use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
 use waifud_api::vm_change::VmUpdate;
 use waifud_model::{
-    ids::VmId,
     level,
     name::{Names, VmName},
     reject::Reject,
@@ -49,42 +48,4 @@ pub(crate) async fn warnings(app: &App, scope: &Scope, update: &VmUpdate) -> Res
         }
     }
     Ok(found)
-}
-
-/// A warning if the start order of a VM names one that a token cannot see, although it sees this VM.
-pub(crate) async fn disclosure(app: &App, vm: VmId) -> Result<Option<String>, Failure> {
-    let read = app.consensus.read(move |view| {
-        let Some(vm) = view.vm(vm)? else { return Ok(None) };
-        let mut tokens = view.api_tokens()?;
-        tokens.retain(|token| token.scope.has(&vm.spec.labels));
-        for name in vm.spec.start_after.iter() {
-            if view
-                .vm_by_name(name)?
-                .is_some_and(|first| tokens.iter().any(|token| !token.scope.has(&first.spec.labels)))
-            {
-                return Ok(Some(format!(
-                    "a token with a scope sees {}, so it can read the name {name} in its start order, and remove it",
-                    vm.name
-                )));
-            }
-        }
-        Ok(None)
-    });
-    Ok(read.await?)
-}
-
-/// A warning if VMs still start after the old name of a renamed one.
-pub(crate) async fn after_rename(app: &App, scope: &Scope, old: &VmName) -> Result<Option<String>, Failure> {
-    let mut all = app.consensus.read(|view| view.vms_brief()).await?;
-    if all.iter().any(|brief| brief.vm.name == *old) {
-        return Ok(None);
-    }
-    all.retain(|brief| scope.has(&brief.vm.spec.labels) && brief.vm.spec.start_after.contains(old));
-    let names: Vec<_> = all.iter().map(|brief| brief.vm.name.as_str()).collect();
-    Ok((!names.is_empty()).then(|| {
-        format!(
-            "--start-after of {} keeps the name {old}, because a token with a scope would learn the new one",
-            names.join(", ")
-        )
-    }))
 }

@@ -40,7 +40,7 @@ pub(crate) async fn set(
     planned: &mut Planned,
 ) -> Result<Done<wire::Vm>, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return shown(app, propose::expect(committed, vm_of)?).await;
+        return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
     }
     let (mut vm, _) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
     let id = vm.id;
@@ -64,10 +64,10 @@ pub(crate) async fn set(
             view.try_replica_limits(&actor, &tried)
         })
         .await?;
-        return shown(app, Done::unchanged(&app.consensus, vm)).await;
+        return shown(app, &author.scope, Done::unchanged(&app.consensus, vm)).await;
     }
     let command = Command::Migration(MigrationCommand::Replicate { vm: id, replica, expect });
-    shown(app, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
+    shown(app, &author.scope, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
 }
 
 async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planned) -> Result<Replica, Failure> {

@@ -137,7 +137,7 @@ pub(crate) async fn restore(
     if let Some(author) = &author
         && let Some(committed) = author.replay(&app.consensus).await?
     {
-        return shown(app, propose::expect(committed, vm_of)?).await;
+        return shown(app, &caller.scope, propose::expect(committed, vm_of)?).await;
     }
     let OwnSnapshot { id: snapshot, disks, .. } = find_complete(app, vm, &name).await?;
     let id = vm.id;
@@ -147,7 +147,8 @@ pub(crate) async fn restore(
     })
     .await?;
     within_limits(app, caller, id, Some(vm.spec.clone()), after.spec.clone()).await?;
-    let Some(author) = author else { return shown(app, Done::unchanged(&app.consensus, after)).await };
+    let Some(author) = author else { return shown(app, &caller.scope, Done::unchanged(&app.consensus, after)).await };
     app.storage.pin(vm, snapshot).await.map_err(failure_of(vm))?;
-    shown(app, propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, vm_of)?).await
+    shown(app, &caller.scope, propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, vm_of)?)
+        .await
 }

@@ -31,7 +31,7 @@ pub(crate) fn list(view: &View<'_>) -> Result<Vec<Unrecorded>, ReadError> {
 
 pub(crate) async fn run(app: &App, author: &Author, wanted: VmRef) -> Result<Done<Vm>, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return shown(app, expect(committed, vm_of)?).await;
+        return shown(app, &author.scope, expect(committed, vm_of)?).await;
     }
     let mut all = app.consensus.read(list).await?;
     all.retain(|vm| wanted.allows(vm.id));
@@ -42,5 +42,5 @@ pub(crate) async fn run(app: &App, author: &Author, wanted: VmRef) -> Result<Don
         );
     };
     let committed = author.propose(&app.consensus, Command::Storage(StorageCommand::Adopt(vm.id))).await?;
-    shown(app, expect(committed, vm_of)?).await
+    shown(app, &author.scope, expect(committed, vm_of)?).await
 }

@@ -15,7 +15,10 @@ use crate::{
     caller::Caller,
     problem::{Failure, Missing, Names},
     request::{conditional::IfMatch, lookup::look_up, vm_ref::VmRef},
-    view,
+    view::{
+        self,
+        start_order::{hidden, limit_to_scope},
+    },
 };
 use waifud_api::{
     problem::ProblemCode,
@@ -32,7 +35,7 @@ use waifud_model::{
     ids::{Generation, VmId},
     labels::Labels,
     level,
-    name::{NodeName, PoolName, VmName},
+    name::{self, NodeName, PoolName, VmName},
     reject::Reject,
     scope::Scope,
     storage::keeps_no_deleted,
@@ -86,7 +89,7 @@ pub(crate) async fn reinit(
         }
         Err(failure) => author.replay_or(&app.consensus, failure).await?,
     };
-    shown(app, propose::expect(committed, vm_of)?).await
+    shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
 
 /// Shows the VM as [`reinit`] would recreate it.
@@ -101,7 +104,7 @@ pub(crate) async fn preview_reinit(
     let id = vm.id;
     vm.spec.image = image.clone();
     propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_recreate(id, &image, expect.0)).await?;
-    Ok(view::vm(&vm, node, &app.observed()))
+    limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await
 }
 
 /// The warning of a dry run if no reachable node has the image.
@@ -180,7 +183,7 @@ pub(crate) async fn preview_delete(
     let id = vm.id;
     let level = Command::DeleteVm { vm: id, expect: expect.0, now }.level();
     propose::dry_run(&app.consensus, scope, level, move |view| view.try_delete(id, expect.0)).await?;
-    Ok(view::vm(&vm, node, &app.observed()))
+    limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await
 }
 
 pub(super) fn about(vm: &Vm, reject: Reject) -> Failure {
@@ -203,13 +206,16 @@ pub(crate) async fn update(
         }
         Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
     };
-    shown(app, propose::expect(committed, vm_of)?).await
+    shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
 
 /// Checks a change, and adds what follows from it.
 async fn complete(app: &App, scope: &Scope, change: &mut VmChange, vm: &Vm) -> Result<(), Failure> {
-    if let Some(wanted) = &change.start_after {
-        super::references::check_start_order(app, scope, &vm.spec.start_after, wanted).await?;
+    if let Some(wanted) = &mut change.start_after {
+        let hidden = hidden(app, scope, &vm.spec.start_after).await?;
+        let seen = vm.spec.start_after.difference(&hidden).cloned().collect();
+        super::references::check_start_order(app, scope, &seen, wanted).await?;
+        *wanted = wanted.union(&hidden).cloned().collect();
     }
     if change.secure_boot == Some(true) {
         change.firmware.get_or_insert(Firmware::Uefi);
@@ -250,11 +256,18 @@ pub(crate) async fn preview_update(
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();
     let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));
-    let (vm, changes) = tried.await?;
+    let (vm, mut changes) = tried.await?;
+    if let Some(change) = changes.iter_mut().find(|change| change.field == "start_after") {
+        let hidden = hidden(app, scope, &before.start_after).await?;
+        for (text, spec) in [(&mut change.old, &before), (&mut change.new, &vm.spec)] {
+            let seen: name::Names<_> = spec.start_after.difference(&hidden).collect();
+            *text = text.as_ref().map(|_| seen.to_string());
+        }
+    }
     within(scope, &vm.spec.labels)?;
     within_limits(app, caller, id, Some(before), vm.spec.clone()).await?;
     let changes = changes.into_iter().map(Into::into).collect();
-    Ok(VmUpdatePreview { vm: view::vm(&vm, node, &app.observed()), changes })
+    Ok(VmUpdatePreview { vm: limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await?, changes })
 }
 
 /// The update with its templates resolved to versions.
@@ -314,7 +327,7 @@ pub(super) async fn commit(
         Ok((vm, _)) => author.propose(&app.consensus, command(&vm)).await?,
         Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
     };
-    shown(app, propose::expect(committed, vm_of)?).await
+    shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
 
 /// Like [`commit`], but only while the VM has the name. A rename that comes first may be meant to save it.
@@ -331,7 +344,7 @@ pub(super) async fn commit_deletion(
         let (Ok((vm, _)), None) = (find(app, &author.scope, name.clone()).await?, expect) else { break };
         name.expected = vec![vm.id];
         match author.try_propose(&app.consensus, command(vm.id, Some(vm.generation))).await? {
-            Ok(committed) => return shown(app, propose::expect(committed, vm_of)?).await,
+            Ok(committed) => return shown(app, &author.scope, propose::expect(committed, vm_of)?).await,
             Err(Reject::Stale { .. }) => {}
             Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await),
         }
@@ -346,10 +359,10 @@ pub(super) fn vm_of(reply: Reply) -> Option<Vm> {
     }
 }
 
-pub(super) async fn shown(app: &App, done: Done<Vm>) -> Result<Done<wire::Vm>, Failure> {
+pub(super) async fn shown(app: &App, scope: &Scope, done: Done<Vm>) -> Result<Done<wire::Vm>, Failure> {
     let node = owner_name(app, &done.value).await?;
-    let observed = app.observed();
-    Ok(done.map(|vm| view::vm(&vm, node, &observed)))
+    let vm = limit_to_scope(app, scope, view::vm(&done.value, node, &app.observed())).await?;
+    Ok(done.map(|_| vm))
 }
 
 pub(super) async fn owner_name(app: &App, vm: &Vm) -> Result<NodeName, Failure> {

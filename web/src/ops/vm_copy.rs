@@ -49,7 +49,7 @@ pub(crate) async fn to_vm(
     query: CopyQuery,
 ) -> Result<Done<wire::Vm>, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return shown(app, propose::expect(committed, vm_of)?).await;
+        return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
     }
     let Original { snapshot, disks, version } = original(app, vm, query.snapshot.as_ref()).await?;
     let id = VmId::from_random(draw(app.random.as_ref()));
@@ -90,7 +90,7 @@ pub(crate) async fn to_vm(
     propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&planned)).await?;
     within_limits(app, caller, id, None, preview.spec.clone()).await?;
     if query.dry_run {
-        return shown(app, Done::unchanged(&app.consensus, preview)).await;
+        return shown(app, &author.scope, Done::unchanged(&app.consensus, preview)).await;
     }
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), format!("to VM {}", query.to), author.person());
     let write_disks = async {

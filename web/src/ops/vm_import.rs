@@ -58,7 +58,7 @@ pub(crate) struct Plan {
 /// The VM of an earlier request with the same key.
 pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<wire::Vm>>, Failure> {
     let Some(committed) = author.replay(&app.consensus).await? else { return Ok(None) };
-    shown(app, propose::expect(committed, vm_of)?).await.map(Some)
+    shown(app, &author.scope, propose::expect(committed, vm_of)?).await.map(Some)
 }
 
 /// Chooses a node, and checks everything that does not depend on the content of the files.

@@ -83,7 +83,8 @@ pub(crate) async fn power(
             let (vm, node) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
             if vm.node == app.node {
                 alone(app, &vm, change, expect, failure).await?;
-                let mut shown = view::vm(&vm, node, &app.observed());
+                let shown = view::vm(&vm, node, &app.observed());
+                let mut shown = view::start_order::limit_to_scope(app, &author.scope, shown).await?;
                 shown.desired = desired;
                 shown.status.held = Some(ALONE.to_owned());
                 return Ok(Powered::Alone(Box::new(shown)));

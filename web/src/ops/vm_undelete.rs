@@ -33,7 +33,7 @@ pub(crate) async fn run(
     (path, mut headers): (&str, HeaderMap),
 ) -> Result<Response, Failure> {
     if let Some(committed) = author.replay(&app.consensus).await? {
-        return Ok(vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?));
+        return Ok(vm_changed(StatusCode::CREATED, shown(app, &author.scope, expect(committed, vm_of)?).await?));
     }
     let HostDisks { mut disks, silent } = if headers.contains_key(HOPS) {
         HostDisks { disks: view::own_disks(app).await?, silent: Vec::new() }
@@ -81,7 +81,7 @@ pub(crate) async fn run(
             let moved = (done.value.ip != old_address)
                 .then(|| format!("it has a new address, because {old_address} is no longer free"));
             let warning = warning.into_iter().chain(moved).reduce(|first, second| format!("{first}; {second}"));
-            Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, done).await?)))
+            Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, &author.scope, done).await?)))
         }
         Err(Reject::VmNameTaken { name, .. }) => Err(Failure::Conflict {
             code: ProblemCode::NameTaken,

@@ -47,7 +47,7 @@ pub(super) async fn create(
         }
         created
     };
-    shown(app, propose::as_task(task, work).await?).await
+    shown(app, &author.scope, propose::as_task(task, work).await?).await
 }
 
 /// Proposes the VM, and tries again while there is no quorum. The request's key makes that safe.

@@ -183,12 +183,12 @@ pub(super) async fn restore(
         }
         let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query).await?;
         if query.dry_run {
-            return Ok(changed(StatusCode::OK, restore::run(&app, None, plan).await?));
+            return Ok(changed(StatusCode::OK, restore::run(&app, &caller.scope, None, plan).await?));
         }
         if plan.node != app.name {
             return request.pass_to(&caller, plan.node).await;
         }
-        Ok(changed(StatusCode::CREATED, restore::run(&app, Some(&author), plan).await?))
+        Ok(changed(StatusCode::CREATED, restore::run(&app, &caller.scope, Some(&author), plan).await?))
     };
     request_id::detached(restore).await
 }

@@ -67,13 +67,9 @@ pub(super) async fn update(
         return Ok(tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response()));
     }
     let mut warnings = references::warnings(&app, &caller.scope, &body).await?;
-    let may_disclose = body.start_after.is_some() && caller.scope.is_whole();
     let keeps_labels = body.labels == Default::default();
     let done = vm_change::update(&app, &Author::new(caller.clone(), key), name, body, expect).await?;
     let vms = Some(ScheduleTarget::Vm(done.value.id));
-    if may_disclose {
-        warnings.extend(references::disclosure(&app, done.value.id).await?);
-    }
     if !keeps_labels {
         warnings.extend(retention::warning(&app, &caller, vms, Kinds::Both).await);
     }
@@ -235,8 +231,8 @@ pub(super) async fn rename(
     expect: IfMatch,
     KeyedJson { key, body }: KeyedJson<VmRename>,
 ) -> Result<Response, Failure> {
-    let done = vm_change::rename(&app, &Author::new(caller.clone(), key), name.clone(), body.name, expect).await?;
-    Ok(with_warning(references::after_rename(&app, &caller.scope, &name.name).await?, vm_changed(StatusCode::OK, done)))
+    let done = vm_change::rename(&app, &Author::new(caller, key), name, body.name, expect).await?;
+    Ok(vm_changed(StatusCode::OK, done))
 }
 
 /// Recreate a VM with a new root disk from its template.

@@ -98,5 +98,6 @@ pub(super) async fn show(
     let mut vm_shown = view::vm(&vm, node, &app.observed());
     view::hide_document_digests(&app.consensus, &caller, &mut vm_shown).await?;
     owner::complete(&app, &caller, &headers, &vm, &mut vm_shown).await;
+    let vm_shown = view::start_order::limit_to_scope(&app, &caller.scope, vm_shown).await?;
     Ok(shown(conditional::of_vm(vm.id, vm.generation), Json(vm_shown).into_response()))
 }

@@ -36,16 +36,18 @@ impl Names {
 pub(crate) struct DocumentAccess {
     vms: bool,
     cluster: bool,
+    /// An old start order may name VMs that the reader does not see.
+    start_orders: bool,
 }
 
 impl DocumentAccess {
     /// For callers who may read all documents.
-    pub(super) const ALL: Self = Self { vms: true, cluster: true };
+    pub(super) const ALL: Self = Self { vms: true, cluster: true, start_orders: true };
 
     /// What the routes of the documents allow to this caller.
     pub(crate) fn of(caller: &Caller) -> Self {
         let vms = caller.role >= Role::Operator;
-        Self { vms, cluster: vms && caller.scope.is_whole() }
+        Self { vms, cluster: vms && caller.scope.is_whole(), start_orders: caller.scope.is_whole() }
     }
 
     /// Whether the reader may read the documents of VMs.
@@ -172,6 +174,10 @@ fn node_ids(view: &View<'_>, name: &str) -> Result<Vec<NodeId>, ReadError> {
 /// Replaces node ids with names in the fields that hold a node, and leaves out what the reader may not know.
 fn shown(change: Change, names: &Names, access: DocumentAccess) -> wire::Change {
     let Change { field, old, new } = change;
+    if field == "start_after" && !access.start_orders {
+        let hide = |names: String| if names.is_empty() { names } else { "hidden".to_owned() };
+        return wire::Change { field, old: old.map(hide), new: new.map(hide) };
+    }
     if !access.covers(&field) {
         return wire::Change { field, old: old.map(size_only), new: new.map(size_only) };
     }

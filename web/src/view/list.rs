@@ -118,7 +118,11 @@ impl VmList {
         page: &PageQuery<VmName>,
     ) -> Result<Page<wire::Vm>, Failure> {
         let records = self.records(consensus).await?;
-        let shown = records.shown(observed, DocumentAccess::of(caller));
+        let hidden = records.vms().filter(|vm| !caller.scope.has(&vm.spec.labels)).map(|vm| vm.name.clone()).collect();
+        let shown = records.shown(observed, DocumentAccess::of(caller)).map(|mut vm| {
+            super::start_order::leave_out(&mut vm, &hidden);
+            vm
+        });
         Ok(Page::of(shown.filter(|vm| caller.scope.has(&vm.labels) && filter.matches(vm)), page))
     }
 }

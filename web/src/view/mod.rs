@@ -18,6 +18,7 @@ mod history;
 mod list;
 mod net;
 mod node;
+pub(crate) mod start_order;
 pub(crate) mod task;
 mod template;
 pub(crate) mod token;

@@ -25,19 +25,13 @@ pub(super) fn has_no_cycle(view: View<'_>, name: &VmName, spec: &VmSpec) -> Resu
     Ok(())
 }
 
-/// The VMs that start after a renamed one, with its new name. From feature level 4 on, those keep the old name
-/// that would show the new one to a token that cannot see the renamed VM.
+/// The VMs that start after a renamed one, with its new name.
 pub(in crate::state) fn after_rename(view: View<'_>, Edit { before, after }: &Edit) -> Result<Vec<Edit>, RuleError> {
     if view.level()? < level::THIRD || before.name == after.name {
         return Ok(Vec::new());
     }
-    let mut outsiders = if view.level()? < level::FOURTH { Vec::new() } else { view.api_tokens()? };
-    outsiders.retain(|token| !token.scope.has(&after.spec.labels));
     let mut edits = Vec::new();
     for brief in view.vms_brief()?.iter().filter(|brief| brief.vm.spec.start_after.contains(&before.name)) {
-        if outsiders.iter().any(|token| token.scope.has(&brief.vm.spec.labels)) {
-            continue;
-        }
         let follower = super::vms::find(view, brief.vm.id)?;
         let mut renamed = follower.clone();
         let names = follower.spec.start_after.iter().map(|name| if *name == before.name { &after.name } else { name });

@@ -241,16 +241,21 @@ fn identity_of(was: &Vm) -> PreservedState {
 /// The answer to a repeated request.
 pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<Restored>>, Failure> {
     let Some(committed) = author.replay(&app.consensus).await? else { return Ok(None) };
-    let done = shown(app, propose::expect(committed, vm_of)?).await?;
+    let done = shown(app, &author.scope, propose::expect(committed, vm_of)?).await?;
     Ok(Some(done.map(|vm| Restored { vm, replaced: None, notes: Vec::new() })))
 }
 
 /// Carries out a plan for this node. Without an author, it only shows the plan.
-pub(crate) async fn run(app: &App, author: Option<&Author>, plan: Plan) -> Result<Done<Restored>, Failure> {
+pub(crate) async fn run(
+    app: &App,
+    scope: &Scope,
+    author: Option<&Author>,
+    plan: Plan,
+) -> Result<Done<Restored>, Failure> {
     let Plan { backup, command, vm, notes, .. } = plan;
     let replaced = command.replaces.as_ref().map(|old| old.name.clone());
     let done = match author {
-        None => shown(app, Done::unchanged(&app.consensus, vm)).await?,
+        None => shown(app, scope, Done::unchanged(&app.consensus, vm)).await?,
         Some(author) => {
             let detail = format!("as VM {}", vm.name);
             let task = app.tasks.begin(Kind::Restore, Object::Backup(backup.id), detail, author.person());
