@@ -27,35 +27,18 @@ const TOP: &[&str] = &[
 
 /// The allowed dependencies between the crates of the workspace: directory, crate, dependencies.
 const GRAPH: &[(&str, &str, &[&str])] = &[
+    ("consensus", "waifud-consensus", &["waifud-common", "waifud-macros", "waifud-model"]),
+    ("consensus/common", "waifud-common", &[]),
+    (
+        "consensus/control",
+        "waifud-control",
+        &["waifud-api", "waifud-common", "waifud-consensus", "waifud-macros", "waifud-model", "waifud-tasks"],
+    ),
     ("consensus/histogram", "base2histogram", &[]),
     ("consensus/macros", "waifud-macros", &[]),
-    ("consensus/common", "waifud-common", &[]),
     ("consensus/model", "waifud-model", &["waifud-common"]),
-    ("web/api", "waifud-api", &["waifud-common", "waifud-model"]),
-    ("web/import", "waifud-import", &["waifud-api", "waifud-common", "waifud-model"]),
-    ("consensus", "waifud-consensus", &["waifud-common", "waifud-macros", "waifud-model"]),
-    ("gossip", "waifud-gossip", &["waifud-common", "waifud-macros", "waifud-model"]),
     ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-import", "waifud-model"]),
-    ("node/backup", "waifud-backup", &["waifud-common", "waifud-macros"]),
-    ("node/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
-    ("node/mesh", "waifud-mesh", &["waifud-common", "waifud-macros"]),
-    ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-macros", "waifud-model"]),
-    ("node/storage", "waifud-storage", &["waifud-common", "waifud-macros", "waifud-model", "waifud-tasks"]),
-    ("node/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
-    (
-        "web",
-        "waifud-web",
-        &[
-            "waifud-api",
-            "waifud-cloudinit",
-            "waifud-common",
-            "waifud-consensus",
-            "waifud-import",
-            "waifud-macros",
-            "waifud-model",
-            "waifud-tasks",
-        ],
-    ),
+    ("gossip", "waifud-gossip", &["waifud-common", "waifud-macros", "waifud-model"]),
     (
         "node",
         "waifud-node",
@@ -65,6 +48,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-cloudinit",
             "waifud-common",
             "waifud-consensus",
+            "waifud-control",
             "waifud-gossip",
             "waifud-macros",
             "waifud-mesh",
@@ -75,6 +59,12 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-web",
         ],
     ),
+    ("node/backup", "waifud-backup", &["waifud-common", "waifud-macros"]),
+    ("node/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
+    ("node/mesh", "waifud-mesh", &["waifud-common", "waifud-macros"]),
+    ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-macros", "waifud-model"]),
+    ("node/storage", "waifud-storage", &["waifud-common", "waifud-macros", "waifud-model", "waifud-tasks"]),
+    ("node/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
     ("tests", "waifud-tests", &["waifud-api", "waifud-model"]),
     ("tests/features", "waifud-features", &["waifuctl", "waifud-model", "waifud-sim"]),
     (
@@ -85,6 +75,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-backup",
             "waifud-common",
             "waifud-consensus",
+            "waifud-control",
             "waifud-gossip",
             "waifud-macros",
             "waifud-model",
@@ -95,6 +86,23 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-web",
         ],
     ),
+    (
+        "web",
+        "waifud-web",
+        &[
+            "waifud-api",
+            "waifud-cloudinit",
+            "waifud-common",
+            "waifud-consensus",
+            "waifud-control",
+            "waifud-import",
+            "waifud-macros",
+            "waifud-model",
+            "waifud-tasks",
+        ],
+    ),
+    ("web/api", "waifud-api", &["waifud-common", "waifud-model"]),
+    ("web/import", "waifud-import", &["waifud-api", "waifud-common", "waifud-model"]),
 ];
 
 /// External crates that only some of our crates may use directly, so that replacing one of them stays a local change.
@@ -342,8 +350,7 @@ fn new_fields_of_commands_have_a_feature_level() {
 
 #[test]
 fn folders_of_the_web_crate_import_only_those_below_them() {
-    let floors =
-        ["caller", "ports", "problem", "app", "auth", "request", "catalog", "view", "console", "ops", "routes"];
+    let floors = ["caller", "forwarder", "problem", "app", "auth", "request", "view", "console", "ops", "routes"];
     let mut findings = Vec::new();
     for (path, text) in files(&[".rs"]) {
         let Some(folder) = path.strip_prefix("web/src/").and_then(|rest| rest.split(['/', '.']).next()) else {

@@ -4,8 +4,9 @@
 //! Nothing here may read identity headers: only the listener knows whether a stream may set them.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
+use waifud_control::propose::Author;
 use waifud_model::{
-    command::Actor,
+    command::{Actor, RequestKey},
     scope::Scope,
     token::{ApiToken, Role},
 };
@@ -26,6 +27,10 @@ pub struct Caller {
 pub struct CallerError(String);
 
 impl Caller {
+    pub(crate) fn author(&self, key: RequestKey) -> Author {
+        Author { actor: self.actor.clone(), scope: self.scope.clone(), key }
+    }
+
     /// The header that carries the caller between nodes, on streams that are authenticated as a member's. All other
     /// listeners must remove it.
     pub const HEADER: &'static str = "waifu-caller";

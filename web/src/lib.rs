@@ -2,7 +2,7 @@
 //!
 //! A listener adds a [`Caller`] to each HTTP request (from socket credentials, a bearer token, or a peer's stream).
 //! Changes become commands proposed to [`waifud_consensus`]. Answers merge the local replica with observations.
-//! Everything else that this crate needs from its node goes through the [`ports`]: it does not depend on libvirt, QUIC
+//! Everything else that this crate needs from its node goes through [`waifud_control::ports`]: it does not depend on libvirt, QUIC
 //! or gossip.
 //!
 //! ```text
@@ -14,10 +14,9 @@
 mod app;
 mod auth;
 pub mod caller;
-mod catalog;
 mod console;
+pub mod forwarder;
 mod ops;
-pub mod ports;
 mod problem;
 mod request;
 mod routes;
@@ -27,29 +26,17 @@ pub use app::digest::DigestCache;
 pub use app::metrics::Metrics;
 pub use app::placing::Placing;
 pub use app::rates::Rates;
-pub use app::upstreams::Upstreams;
 pub use app::{App, Parts};
 pub use auth::bearer;
 pub use caller::Caller;
-pub use ops::alerts::maintain as maintain_alerts;
-pub use ops::evacuation::maintain as maintain_evacuation;
-pub use ops::level_raise::maintain as maintain_feature_level;
-pub use ops::takeover::maintain as maintain_failovers;
-pub use ops::upstream::maintain as maintain_templates;
-pub use ports::finder::{FindError, Finder};
 pub use routes::panel::{Panel, PanelFile};
-pub use view::apply_document;
 
-use std::time::Duration;
 use waifud_model::size::ByteSize;
 
 /// The largest body that is not an image. Two documents of 64 KiB in base64, 64 labels of 4 KiB and SSH keys fit
 /// easily.
 const BODY_LIMIT_BYTES: usize = 1 << 20;
 const BODY_LIMIT: ByteSize = ByteSize::mib(1);
-
-/// How long a linearizable read may take. After one second the client gets an error.
-const LINEARIZE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The router of the API and the panel.
 ///

@@ -6,8 +6,8 @@ use std::io::{self, BufWriter, Write};
 use tokio::sync::{mpsc, oneshot};
 use waifud_api::backup::{BackupEntry, BackupFileQuery};
 use waifud_backup::{BackupError, GuestFiles};
+use waifud_control::ports::Upload;
 use waifud_model::{backup::Backup, size::ByteSize};
-use waifud_web::ports::Upload;
 
 /// The size of the pieces in which a file is sent, and how many may wait for a slow client.
 const PIECE: usize = 256 << 10;

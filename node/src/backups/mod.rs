@@ -40,6 +40,7 @@ use tokio::sync::watch;
 use waifud_backup::{AnyRepository, BackupError, Repositories};
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError, recover::epoch};
+use waifud_control::ports::Observer;
 use waifud_model::{
     backup::{Backup, BackupCommand, Target},
     command::Command,
@@ -48,7 +49,6 @@ use waifud_model::{
 };
 use waifud_storage::volumes::VolumeError;
 use waifud_tasks::Cancelled;
-use waifud_web::ports::Observer;
 
 type Repository = Arc<dyn AnyRepository>;
 type Result<T> = std::result::Result<T, Error>;

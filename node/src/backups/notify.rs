@@ -2,8 +2,8 @@
 
 use super::Backups;
 use serde_json::json;
+use waifud_control::ports::Notice;
 use waifud_model::name::{TargetName, VmName};
-use waifud_web::ports::Notice;
 
 impl Backups {
     /// `what` continues the words "a backup".

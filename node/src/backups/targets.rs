@@ -1,22 +1,22 @@
 //! Opens the repositories of targets, and remembers whether this node can reach them.
 
 use super::{Backups, Repository, Result, blocking};
-use std::path::Path;
 use std::{
     collections::BTreeMap,
+    path::Path,
     sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::{sync::Mutex as Turn, time::timeout};
 use waifud_backup::{BackupError, Repositories};
 use waifud_common::{causes::chain, mutex::lock};
+use waifud_control::ports::WantedRepository;
 use waifud_model::{
     backup::{Access, Target},
     name::TargetName,
     size::ByteSize,
 };
 use waifud_storage::mounts;
-use waifud_web::ports::WantedRepository;
 
 type Reached = std::result::Result<(), String>;
 

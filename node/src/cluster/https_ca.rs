@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_api::{ca::to_header, headers::CAS};
 use waifud_consensus::{Handle, ReadError};
+use waifud_control::ports::{CaGenerator, GenerateCaError};
 use waifud_gossip::identity::Ca;
 use waifud_model::{ca::CertificateAuthority, ids::ClusterId};
-use waifud_web::ports::{CaGenerator, GenerateCaError};
 
 /// The CA in use, then the one that will replace it, if there is one.
 pub(crate) type HttpsCas = watch::Receiver<Arc<Vec<CertificateAuthority>>>;

@@ -25,6 +25,7 @@ use waifud_consensus::{
     BootstrapError, Config as ConsensusConfig, Handle, Liveness, Proposal, ProposeError, ReadError, RpcKind,
     StartError, Transport, TransportError,
 };
+use waifud_control::ports::{CaGenerator as _, GenerateCaError};
 use waifud_gossip::identity::{Ca, DirError, Identity, IdentityDir, IdentityError, KeyError, NodeKey};
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -35,7 +36,6 @@ use waifud_model::{
     level,
     node::Node,
 };
-use waifud_web::ports::{CaGenerator as _, GenerateCaError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {

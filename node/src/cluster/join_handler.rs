@@ -6,6 +6,7 @@
 use super::membership;
 use crate::host::random;
 use waifud_consensus::{Handle, Proposal, ProposeError};
+use waifud_control::ports::{JoinTokens, MintError, MintedToken};
 use waifud_gossip::{
     identity::Ca,
     join::{Admission, Applicant, JoinHandler, JoinRefusal, JoinToken, Prepared, SECRET_LEN},
@@ -21,7 +22,6 @@ use waifud_model::{
     state::ClusterInfo,
     time::Timestamp,
 };
-use waifud_web::ports::{JoinTokens, MintError, MintedToken};
 
 pub(crate) struct ReplicaJoinHandler {
     me: NodeId,

@@ -5,8 +5,8 @@
 use crate::host::{clock, layout::ClusterDir};
 use std::{fs, io};
 use waifud_common::files;
+use waifud_control::ports::KnownLevel;
 use waifud_model::level;
-use waifud_web::ports::KnownLevel;
 
 /// Returns the time recorded when this node first ran a build of this level. Records it if this is the first time.
 pub(crate) fn known(cluster: &ClusterDir) -> io::Result<KnownLevel> {

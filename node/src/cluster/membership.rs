@@ -21,13 +21,13 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use waifud_common::files;
 use waifud_consensus::{Handle, Liveness, recover::epoch, state::NodeBrief};
+use waifud_control::ports::KnownLevel;
 use waifud_gossip::{
     Peer, PeerTable,
     membership::{Gossip, Member, Members, NodeObservations},
     peers::{Acceptance, Peers},
 };
 use waifud_model::ids::NodeId;
-use waifud_web::ports::KnownLevel;
 
 /// A node that has just started receives the others' gossip within this time. Until then they count as neither alive nor dead.
 const FIRST_WORD: Duration = Duration::from_secs(5);

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use waifud_api::{headers::APPLIED, node::Node, paths};
 use waifud_gossip::{Peer, PeerTable, membership::Gossip, peers::Peers};
 use waifud_model::{command::Actor, ids::NodeId, scope::Scope, token::Role};
-use waifud_web::{caller::Caller, ports::Forwarder as _};
+use waifud_web::{caller::Caller, forwarder::Forwarder as _};
 
 /// Delay before asking, for every so many members. A replica that is only a batch of entries behind learns of a new member by itself.
 const SETTLE: (Duration, usize) = (Duration::from_millis(300), 8);

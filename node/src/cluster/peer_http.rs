@@ -12,13 +12,13 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 use tower::ServiceExt as _;
+use waifud_control::ports::{FindError, Finder};
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, RequestSender, Service};
 use waifud_macros::async_trait;
 use waifud_model::{command::Actor, ids::NodeId};
 use waifud_web::{
-    FindError, Finder,
     caller::Caller,
-    ports::{ForwardError, Forwarder},
+    forwarder::{ForwardError, Forwarder},
 };
 
 const PEER_PORT: u16 = 7443;

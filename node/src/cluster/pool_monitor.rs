@@ -13,6 +13,7 @@ use tokio::{sync::watch, time::sleep};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, mutex::lock};
 use waifud_consensus::Handle;
+use waifud_control::ports::PoolReadings;
 use waifud_gossip::membership::Gossip;
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -27,7 +28,6 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
 use waifud_tasks::{Next, Periodic, RoundError};
-use waifud_web::ports::PoolReadings;
 
 /// The key in gossip for the readings, as JSON.
 pub(crate) const POOLS: &str = "pools";

@@ -20,7 +20,7 @@ use waifud_gossip::{
     peers::{PeerError, Peers},
 };
 use waifud_model::{command::Actor, ids::NodeId, name::NodeName, token::Role};
-use waifud_web::{caller::Caller, ports::Forwarder as _};
+use waifud_web::{caller::Caller, forwarder::Forwarder as _};
 
 /// Time limit for one node, including the connection. Nodes answer from memory.
 const WITHIN: Duration = Duration::from_secs(4);

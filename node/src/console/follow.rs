@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::stream;
 use std::{io, time::Duration};
 use waifud_api::console::LogsQuery;
+use waifud_control::ports::Log;
 use waifud_model::ids::VmId;
-use waifud_web::ports::Log;
 
 /// How often to poll a followed log: often enough for a person.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

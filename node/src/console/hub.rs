@@ -37,8 +37,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use waifud_api::console::{FromConsole, Seat, ToConsole};
+use waifud_control::ports::{Attached, ConsoleError, FromViewer, Viewer as Who};
 use waifud_model::{ids::VmId, name::NodeName};
-use waifud_web::ports::{Attached, ConsoleError, FromViewer, Viewer as Who};
 
 /// How much is read from a port at once.
 const CHUNK: usize = 8 << 10;

@@ -42,8 +42,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use waifud_api::console::LogsQuery;
 use waifud_common::mutex::lock;
+use waifud_control::ports::{Attached, ConsoleError, Line, Log, Viewer};
 use waifud_model::{ids::VmId, name::NodeName};
-use waifud_web::ports::{Attached, ConsoleError, Line, Log, Viewer};
 
 /// How many viewers may wait for a hub, which accepts them at once.
 const JOINS: usize = 8;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 use waifud_api::console::{FromConsole, Replay, Seat, Size};
-use waifud_web::ports::{Attached, FromViewer, ToViewer, Viewer as Who};
+use waifud_control::ports::{Attached, FromViewer, ToViewer, Viewer as Who};
 
 /// How many pieces of output may wait for a viewer: the output of some seconds, at most 2 MiB.
 const OUTPUT: usize = 256;

@@ -49,6 +49,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_backup::Restic;
 use waifud_common::files;
 use waifud_consensus::{Config as ConsensusConfig, Handle, Liveness, Timing, config::VoterRule};
+use waifud_control::ports::Finder;
 use waifud_gossip::{
     PeerTable, addresses,
     identity::{Identity, IdentityDir},
@@ -57,7 +58,7 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
-use waifud_web::{Finder, Panel, bearer};
+use waifud_web::{Panel, bearer};
 
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
 
@@ -275,11 +276,11 @@ impl LocalNode {
             doctor: doctor.clone(),
         };
         let app = self.vms.app(config, ports);
-        until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
-        until_stop(Box::pin(waifud_web::maintain_evacuation(app.clone())));
-        until_stop(Box::pin(waifud_web::maintain_failovers(app.clone())));
+        until_stop(Box::pin(waifud_control::feature_level::maintain(app.control.clone())));
+        until_stop(Box::pin(waifud_control::moves::evacuation::maintain(app.control.clone())));
+        until_stop(Box::pin(waifud_control::failover::maintain(app.control.clone())));
         if !layout.cluster().drill().exists() {
-            until_stop(Box::pin(waifud_web::maintain_alerts(app.clone(), self.vms.outbox.clone())));
+            until_stop(Box::pin(waifud_control::alerts::maintain(app.control.clone(), self.vms.outbox.clone())));
             until_stop(Box::pin(self.vms.outbox.clone().deliver(consensus.clone(), periodic.clone())));
             until_stop(Box::pin(notify::maintain_heartbeat(consensus.clone(), periodic.clone())));
         }
@@ -340,7 +341,7 @@ impl LocalNode {
             return ended;
         }
         let Hosting { serve, .. } = self.hosting.ok_or(RunError::NoWitness)?;
-        until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
+        until_stop(Box::pin(waifud_control::templates::maintain(app.control.clone())));
         let (node, observer) = (self, app.observer.clone());
         serve(Member {
             node,

@@ -46,6 +46,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_backup::Repositories;
 use waifud_common::clock::SystemClock;
 use waifud_consensus::{Handle, Storage};
+use waifud_control::{
+    Control,
+    ports::{Doctor, Downloads, Images, Observer},
+    templates::upstreams::Upstreams,
+};
 use waifud_gossip::membership::Gossip;
 use waifud_model::{
     ids::{ClusterId, NodeId},
@@ -53,10 +58,7 @@ use waifud_model::{
 };
 use waifud_storage::{images::ImageStore, volumes::Pools};
 use waifud_tasks::{Periodic, Tasks};
-use waifud_web::{
-    App, Parts, Upstreams,
-    ports::{Doctor, Downloads, Forwarder, Images, Observer},
-};
+use waifud_web::{App, Parts, forwarder::Forwarder};
 
 /// The ports of the API that do not lead to VMs.
 #[derive(Debug)]
@@ -161,36 +163,39 @@ impl VmService {
         config: &Config,
         OtherPorts { observer, forwarder, images, downloads, doctor }: OtherPorts,
     ) -> App {
-        App::new(Parts {
+        let control = Control::new(waifud_control::Parts {
             node: self.me,
             name: self.name.clone(),
-            version: BUILD,
             consensus: self.consensus.clone(),
             observer,
-            forwarder,
             images,
             downloads,
             upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
-            disks: Arc::new(self.disks.clone()),
             storage: Arc::new(self.storage.clone()),
             backups: Arc::new(self.backups.clone()),
-            domains: Arc::new(self.storage.clone()),
-            hardware: Arc::new(MachineHardware::new(config)),
             reconciler: Arc::new(self.reconciler.clone()),
-            periodic: self.periodic.clone(),
             tasks: self.tasks().clone(),
-            consoles: Arc::new(self.consoles.clone()),
-            agents: Arc::new(self.agents.clone()),
+            periodic: self.periodic.clone(),
             doctor,
-            join_tokens: Arc::new(JoinTokenEncoder),
-            ca_generator: Arc::new(NewCas),
             clock: Arc::new(SystemClock),
             random: Arc::new(random::SystemRandom),
+            stuck_failovers: Arc::default(),
+            upgrade_after: config.cluster.upgrade_after,
+        });
+        App::new(Parts {
+            control,
+            version: BUILD,
+            forwarder,
+            disks: Arc::new(self.disks.clone()),
+            domains: Arc::new(self.storage.clone()),
+            hardware: Arc::new(MachineHardware::new(config)),
+            consoles: Arc::new(self.consoles.clone()),
+            agents: Arc::new(self.agents.clone()),
+            join_tokens: Arc::new(JoinTokenEncoder),
+            ca_generator: Arc::new(NewCas),
             metrics: Arc::default(),
             rates: Arc::default(),
             placing: Arc::default(),
-            stuck_failovers: Arc::default(),
-            upgrade_after: config.cluster.upgrade_after,
             digests: Arc::default(),
             uploads: Arc::default(),
         })

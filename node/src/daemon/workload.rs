@@ -6,8 +6,10 @@
 mod network_probe;
 mod node_addresses;
 
-use super::ports::{links::PeerLinks, members::RecordedMembers, reconcile::GossipObservations};
-use super::vm_service::Machine;
+use super::{
+    ports::{links::PeerLinks, members::RecordedMembers, reconcile::GossipObservations},
+    vm_service::Machine,
+};
 use crate::{
     config::Config,
     doctor::Probe,
@@ -25,6 +27,7 @@ use network_probe::NetworkProbe;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use waifud_consensus::Handle;
+use waifud_control::ports::Observer;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{name::PoolName, node::Node, state::ClusterInfo};
 use waifud_storage::{
@@ -33,7 +36,6 @@ use waifud_storage::{
     volumes::{Claimant, Pools, VolumeError},
 };
 use waifud_tasks::Periodic;
-use waifud_web::ports::Observer;
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);

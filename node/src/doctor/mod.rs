@@ -34,11 +34,11 @@ use tokio::{net::UdpSocket, sync::watch};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, clock::timestamp, files};
 use waifud_consensus::{Handle, Liveness};
+use waifud_control::ports::{DiskSpace, Doctor, HostReadings};
 use waifud_gossip::identity::Identity;
 use waifud_macros::async_trait;
 use waifud_metadata::cache::Cache;
 use waifud_model::{ids::NodeId, size::ByteSize};
-use waifud_web::ports::{DiskSpace, Doctor, HostReadings};
 
 pub(crate) use probes::Probe;
 

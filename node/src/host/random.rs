@@ -15,7 +15,7 @@ pub(crate) fn bytes<const N: usize>() -> [u8; N] {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SystemRandom;
 
-impl waifud_web::ports::Random for SystemRandom {
+impl waifud_control::ports::Random for SystemRandom {
     #[expect(clippy::expect_used, reason = "see `bytes`")]
     fn fill(&self, bytes: &mut [u8]) {
         getrandom::fill(bytes).expect("the kernel gives random bytes");

@@ -2,12 +2,12 @@
 
 use super::{WebImages, explain};
 use tokio::sync::watch;
+use waifud_control::ports::{Downloads, ImportError, Imported};
 use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, TaskId},
     template::{Progress, RemoteFile, RemoteHead, Validator},
 };
-use waifud_web::ports::{Downloads, ImportError, Imported};
 
 /// The gossip key for the progress of a task, which is JSON.
 fn key(task: TaskId) -> String {

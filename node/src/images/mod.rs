@@ -21,10 +21,13 @@ use std::{
 };
 use tokio::sync::watch;
 use waifud_api::vm::Fetching;
-use waifud_common::causes::chain;
+use waifud_common::{causes::chain, mutex::lock};
 use waifud_consensus::Handle;
-use waifud_gossip::membership::Gossip;
-use waifud_gossip::peers::{PeerStream, Peers, Protocol, Service};
+use waifud_control::ports::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
+use waifud_gossip::{
+    membership::Gossip,
+    peers::{PeerStream, Peers, Protocol, Service},
+};
 use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
@@ -34,9 +37,6 @@ use waifud_model::{
     size::ByteSize,
     template::{Progress, TemplateVersion},
 };
-use waifud_web::ports::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
-
-use waifud_common::mutex::lock;
 use waifud_storage::images::{
     DownloadError, Expected, ImageError, ImagePeers, ImageStore, ImportedImage, PeerReader, PeerWriter, Store,
 };

@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use waifud_common::causes::chain;
 use waifud_consensus::{Handle, ReadError};
+use waifud_control::ports::ImageCopies;
 use waifud_gossip::membership::{Gossip, NodeObservations};
 use waifud_model::{
     digest::Blake3, ids::NodeId, node::Node, observed::image_key, size::ByteSize, template::TemplateVersion,
@@ -21,7 +22,6 @@ use waifud_storage::images::{
     second_copy::{Decision, Image, NodeView, Obstacle, decide, turn},
 };
 use waifud_tasks::{Next, Periodic};
-use waifud_web::ports::ImageCopies;
 
 /// How often to check while no template changes: a node may have become silent.
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -7,6 +7,7 @@ use super::{
 use std::{io, time::Duration};
 use tokio::sync::mpsc;
 use waifud_api::disk::{ExportFormat, ExportQuery};
+use waifud_control::ports::Upload;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     size::ByteSize,
@@ -14,7 +15,6 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{Export, UnusedDisk};
 use waifud_tasks::Task;
-use waifud_web::ports::Upload;
 
 /// How many pieces of a MiB may wait for the client.
 const WAITING: usize = 4;

@@ -12,6 +12,7 @@ use waifud_common::{
     clock::{Clock as _, SystemClock},
 };
 use waifud_consensus::{Handle, Proposal, Role};
+use waifud_control::ports::Notice;
 use waifud_model::{
     alert::{Alert, AlertChange},
     backup::{BackupCommand, Mail, Notify},
@@ -21,7 +22,6 @@ use waifud_model::{
     level,
 };
 use waifud_tasks::{Next, Periodic, RoundError};
-use waifud_web::ports::Notice;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_mins(1);
 /// A node without a quorum must not take long to stop.

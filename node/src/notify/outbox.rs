@@ -15,10 +15,10 @@ use waifud_common::{
     mutex::lock,
 };
 use waifud_consensus::Handle;
+use waifud_control::ports::{Notice, Notifier};
 use waifud_macros::async_trait;
 use waifud_model::{alert::AlertChange, backup::Notify, time::Timestamp};
 use waifud_tasks::{Next, Periodic};
-use waifud_web::ports::{Notice, Notifier};
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 const LAST_RETRY: Duration = Duration::from_mins(2);

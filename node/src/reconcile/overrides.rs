@@ -19,15 +19,14 @@ use std::{
     time::Duration,
 };
 use tokio::sync::watch;
-use waifud_common::files;
-use waifud_common::mutex::lock;
+use waifud_common::{files, mutex::lock};
 use waifud_consensus::Storage;
+use waifud_control::ports::PowerError;
 use waifud_model::{
     ids::{Generation, VmId},
     time::Timestamp,
     vm::{Desired, Vm},
 };
-use waifud_web::ports::PowerError;
 
 /// A power command that this node accepted without quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

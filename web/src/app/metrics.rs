@@ -3,7 +3,6 @@
 //! Only requests are counted as they happen, because they cannot be counted later. All other values are read when a
 //! scrape asks for them.
 
-use crate::ports::{GuestCounters, HostReadings};
 use http::{Method, StatusCode};
 use prometheus_client::{
     encoding::{
@@ -20,6 +19,7 @@ use prometheus_client::{
 };
 use std::{collections::BTreeMap, fmt, sync::atomic::AtomicU64, time::Duration};
 use waifud_api::{backup::BackupStatus, replica::Replica, time::Time};
+use waifud_control::ports::{GuestCounters, HostReadings};
 use waifud_model::size::ByteSize;
 use waifud_tasks::LastRound;
 

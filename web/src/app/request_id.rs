@@ -3,24 +3,17 @@
 //! It is the client's `X-Request-Id`, or a random one. It is only for finding log lines and has no other effect.
 //! [`idempotency`](crate::request::idempotency) makes repeated requests safe.
 
-use crate::{
-    ports::{Random, draw},
-    problem::Failure,
-};
+use crate::problem::Failure;
 use http::{HeaderMap, HeaderValue};
 use std::future::Future;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 use waifud_api::headers::REQUEST_ID;
+use waifud_control::ports::{Random, draw};
+pub(crate) use waifud_control::request_id::{current, within};
 
 /// The maximum length of a client's id, because it appears in every log line about the request.
 const MAX: usize = 128;
-
-tokio::task_local! {
-    /// The id of the request that this task answers. It is task-local because commands are proposed far below the code
-    /// that reads headers, and nothing in between needs it.
-    static CURRENT: String;
-}
 
 /// The client's id if it is visible ASCII and not too long, or a fresh one.
 pub(crate) fn take(random: &dyn Random, headers: &HeaderMap) -> String {
@@ -42,11 +35,6 @@ pub(crate) fn put(headers: &mut HeaderMap, id: &str) {
     if let Ok(value) = HeaderValue::from_str(id) {
         headers.insert(REQUEST_ID, value);
     }
-}
-
-/// Runs `work` as part of the request with this id.
-pub(crate) async fn within<T>(id: String, work: impl Future<Output = T>) -> T {
-    CURRENT.scope(id, work).await
 }
 
 /// Spawns `work`, which may outlive the request that this task answers. It keeps the request's id and tracing span.
@@ -72,11 +60,6 @@ pub(crate) fn detached<T: Send + 'static>(
         spawn(async move { drop(sender.send(work.await)) });
         answer.await.map_err(|_| Failure::Panicked)?
     }
-}
-
-/// The id of the request that this task answers. `None` outside of a request.
-pub(crate) fn current() -> Option<String> {
-    CURRENT.try_with(String::clone).ok()
 }
 
 #[cfg(test)]

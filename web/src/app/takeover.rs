@@ -1,7 +1,7 @@
 //! Whether other nodes follow another history, because one has taken over.
 
-use crate::ports::{NodeSeen, Observed};
 use waifud_consensus::recover::takeovers;
+use waifud_control::ports::{NodeSeen, Observed};
 use waifud_model::ids::NodeId;
 
 /// The warning for the answers of `me`, while another node has another history.

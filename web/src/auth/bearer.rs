@@ -18,6 +18,7 @@ use axum::{
 use http::{HeaderMap, header};
 use std::net::IpAddr;
 use waifud_consensus::ProposeError;
+use waifud_control::error::ControlError;
 use waifud_model::{digest::Blake3, token::ApiToken};
 
 /// The remote address of a request, which the listener adds if it knows it.
@@ -64,7 +65,7 @@ async fn caller(app: &App, secret: Option<ApiSecret>) -> Result<Option<Caller>, 
 pub(crate) async fn token(app: &App, secret: &ApiSecret) -> Result<Option<ApiToken>, Failure> {
     if app.observed().removed {
         // A removed node does not learn about revoked tokens, so it accepts none. The client tries another node.
-        return Err(Failure::Propose(ProposeError::Halted("it was removed from its cluster".to_owned())));
+        return Err(ControlError::Propose(ProposeError::Halted("it was removed from its cluster".to_owned())).into());
     }
     let id = secret.id();
     let token = app.consensus.read(move |view| view.api_token(id)).await?;

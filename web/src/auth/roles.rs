@@ -1,9 +1,9 @@
 //! Extractors that check the caller's role. A handler that takes one of them cannot run without that role.
 
-use crate::caller::Caller;
-use crate::problem::Failure;
+use crate::{caller::Caller, problem::Failure};
 use axum::extract::FromRequestParts;
 use http::request::Parts;
+use waifud_control::error::ControlError;
 use waifud_model::{reject::Reject, token::Role};
 
 /// A caller who may read. Of the VMs, only those in the caller's scope.
@@ -32,7 +32,9 @@ fn extract(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
 }
 
 fn extract_whole(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
-    Some(extract(parts, needed)?).filter(|caller| caller.scope.is_whole()).ok_or(Failure::rejected(Reject::VmsOnly))
+    Some(extract(parts, needed)?)
+        .filter(|caller| caller.scope.is_whole())
+        .ok_or(ControlError::rejected(Reject::VmsOnly).into())
 }
 
 impl<S: Sync> FromRequestParts<S> for WholeViewer {

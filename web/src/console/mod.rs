@@ -1,6 +1,6 @@
 //! Consoles of guests: the serial port and the screen as WebSockets, and the log as a stream.
 //!
-//! Any node accepts the request. The VM's owner connects the WebSocket to its [`Consoles`](crate::ports::Consoles). Any other node forwards
+//! Any node accepts the request. The VM's owner connects the WebSocket to its [`Consoles`](waifud_control::ports::Consoles). Any other node forwards
 //! the request through a tunnel to the owner. Nothing here needs a quorum, and no request waits longer than a second
 //! before it gets an answer or a problem.
 //!
@@ -27,6 +27,7 @@ use crate::{
 use axum::extract::{FromRequestParts as _, ws::WebSocketUpgrade};
 use http::{HeaderMap, header, request::Parts};
 use std::time::Duration;
+use waifud_control::error::ControlError;
 use waifud_model::{ids::NodeId, name::NodeName, vm::Vm};
 
 /// How long the owner's hypervisor may take to open a console. This is less than [`OWNER_WITHIN`], so that the owner's
@@ -47,7 +48,7 @@ pub(crate) struct Place {
 pub(crate) async fn find(app: &App, caller: &Caller, name: VmRef) -> Result<Place, Failure> {
     let scope = caller.scope.clone();
     let found = look_up(app, move |view| view::find_vm(view, &scope, &name)).await?;
-    let (vm, node) = found.map_err(Failure::Missing)?;
+    let (vm, node) = found.map_err(ControlError::Missing)?;
     if vm.node == app.node {
         return Ok(Place { vm, elsewhere: None });
     }

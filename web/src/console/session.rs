@@ -3,12 +3,7 @@
 //! A session also ends if the viewer stops responding, if the viewer's token is revoked or expires, or if the VM
 //! leaves the token's scope. The permission is checked repeatedly, because a console can stay open for a long time.
 
-use crate::{
-    app::App,
-    caller::Caller,
-    ports::consoles::{Attached, FromViewer, Line, ToViewer},
-    view::token::may_look,
-};
+use crate::{app::App, caller::Caller, view::token::may_look};
 use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
 use bytes::{Bytes, BytesMut};
 use futures::{
@@ -25,6 +20,7 @@ use waifud_consensus::{
     Handle,
     state::{SubjectKey, View},
 };
+use waifud_control::ports::consoles::{Attached, FromViewer, Line, ToViewer};
 use waifud_model::{
     command::Actor,
     ids::{NodeId, VmId},

@@ -19,6 +19,7 @@ use tokio::{
     io::{AsyncWriteExt as _, ReadHalf, WriteHalf, copy, split},
     time::timeout,
 };
+use waifud_control::error::ControlError;
 use waifud_model::{ids::NodeId, name::NodeName, vm::Vm};
 
 /// The headers that are forwarded to the owner.
@@ -72,7 +73,7 @@ pub(crate) async fn pass_whole(
             passed = passed.header(name, value);
         }
     }
-    let passed = passed.body(body).map_err(|_| Failure::Internal("a request cannot be passed on"))?;
+    let passed = passed.body(body).map_err(|_| ControlError::Internal("a request cannot be passed on"))?;
     let forwarded = app.forward(owner, caller, passed);
     let answered = match within {
         Some(within) => timeout(within, forwarded).await.ok(),
@@ -89,7 +90,7 @@ pub(crate) async fn pass_whole(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let owners = response.extensions_mut().remove::<OnUpgrade>();
         let (Some(viewer), Some(owners)) = (viewer, owners) else {
-            return Err(Failure::Internal("a connection that cannot be upgraded was"));
+            return Err(ControlError::Internal("a connection that cannot be upgraded was").into());
         };
         waifud_tasks::spawn(async move {
             match tokio::try_join!(viewer, owners) {

@@ -3,18 +3,16 @@
 //! The caller's right to the VM was checked before. What the agent may do in the guest is decided there.
 
 use super::console_open;
-use crate::{
-    app::App,
-    caller::Caller,
-    ports::{AgentError, NewFile},
-    problem::Failure,
-    request::upload::upload,
-};
+use crate::{app::App, caller::Caller, problem::Failure, request::upload::upload};
 use axum::body::Body;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::io;
 use waifud_api::agent::{ExecOutput, ExecRequest, FileQuery, STDIN_MAX};
+use waifud_control::{
+    error::ControlError,
+    ports::{AgentError, NewFile},
+};
 use waifud_model::vm::{Console, Vm};
 
 /// The largest total size of a command's arguments. Linux allows no more than 2 MiB.
@@ -41,7 +39,7 @@ pub(crate) async fn read(
 ) -> Result<BoxStream<'static, io::Result<Bytes>>, Failure> {
     let NewFile { path, mode } = file(query)?;
     if mode.is_some() {
-        return Err(Failure::Field { field: "mode", why: "only for writing".to_owned() });
+        return Err(ControlError::Field { field: "mode", why: "only for writing".to_owned() }.into());
     }
     let contents = app.agents.read(vm.id, path).await.map_err(|error| failure(vm, error))?;
     console_open::record(app, caller, vm, Console::FileRead);
@@ -68,7 +66,7 @@ fn failure(vm: &Vm, error: AgentError) -> Failure {
 }
 
 fn check(ExecRequest { command, stdin }: &ExecRequest) -> Result<(), Failure> {
-    let wrong = |field, why: String| Err(Failure::Field { field, why });
+    let wrong = |field, why: String| Err(ControlError::Field { field, why }.into());
     if command.first().is_none_or(String::is_empty) {
         return wrong("command", "it needs at least the name of a program".to_owned());
     }
@@ -90,11 +88,11 @@ fn file(FileQuery { path, mode }: FileQuery) -> Result<NewFile, Failure> {
     // Guests with Windows have paths like C:\file.
     if !(path.starts_with('/') || path.get(1..3) == Some(":\\")) || path.contains('\0') {
         let why = "it must be the absolute path of a file in the guest, such as /etc/motd".to_owned();
-        return Err(Failure::Field { field: "path", why });
+        return Err(ControlError::Field { field: "path", why }.into());
     }
     let parse = |text: String| match u32::from_str_radix(&text, 8) {
         Ok(mode) if mode <= 0o7777 && text.bytes().all(|digit| digit.is_ascii_digit()) => Ok(mode),
-        _ => Err(Failure::Field { field: "mode", why: "it must be octal, such as 644".to_owned() }),
+        _ => Err(ControlError::Field { field: "mode", why: "it must be octal, such as 644".to_owned() }),
     };
     Ok(NewFile { path, mode: mode.map(parse).transpose()? })
 }
@@ -114,7 +112,7 @@ mod tests {
             assert!(check(&command(bad)).is_err(), "{} words", bad.len());
         }
         let large = ExecRequest { stdin: Some(Base64(vec![0; STDIN_MAX + 1])), ..command(&["cat"]) };
-        assert!(matches!(check(&large), Err(Failure::Field { field: "stdin", .. })));
+        assert!(matches!(check(&large), Err(Failure::Control(ControlError::Field { field: "stdin", .. }))));
 
         let file = |path: &str, mode: Option<&str>| {
             file(FileQuery { path: Some(path.to_owned()), mode: mode.map(str::to_owned) })

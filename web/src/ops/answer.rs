@@ -1,6 +1,5 @@
 //! Builds the responses that several routes share.
 
-use super::Done;
 use crate::request::conditional;
 use axum::{
     Json,
@@ -14,6 +13,7 @@ use waifud_api::{
     page::{Listed, Page},
     vm::Vm,
 };
+use waifud_control::propose::Done;
 
 /// The response to a change: the object in its new state.
 pub(crate) fn changed<T: Serialize>(status: StatusCode, done: Done<T>) -> Response {

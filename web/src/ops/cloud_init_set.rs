@@ -3,17 +3,17 @@
 //! Both are replaced as a whole, and only if they are still at the generation that the caller has read, so that no
 //! edit is lost. Mistakes in documents are reported even if the VM no longer exists.
 
-use super::{
-    documents,
-    propose::{self, Author, Done},
-    vm_change::find,
-};
+use super::{documents, vm_change::find};
 use crate::{
     app::App,
     problem::Failure,
     request::{conditional::IfMatch, extract::Unchecked, vm_ref::VmRef},
 };
 use waifud_api::cloud_init as wire;
+use waifud_control::{
+    error::ControlError,
+    propose::{self, Author, Done},
+};
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
     command::{Command, Reply, SetCloudDefaults, SetCloudInit},
@@ -41,7 +41,7 @@ pub(crate) async fn set(
             let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
             author.propose(&app.consensus, Command::SetCloudInit(Box::new(set))).await?
         }
-        Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
+        Err(missing) => author.replay_or(&app.consensus, ControlError::Missing(missing)).await?,
     };
     let done = propose::expect(committed, |reply| match reply {
         Reply::Vm(vm) => Some(*vm),
@@ -63,7 +63,7 @@ pub(crate) async fn preview(
     let cloud_init = model(settings);
     let found = find(app, scope, name).await?;
     let warnings = documents::of_vm(&cloud_init, found.as_ref().ok().map(|(vm, _)| &vm.spec.cloud_init), unchecked)?;
-    let (vm, _) = found.map_err(Failure::Missing)?;
+    let (vm, _) = found.map_err(ControlError::Missing)?;
     let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
     propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_set_cloud_init(&set)).await?;
     Ok((vm.id, saved(&vm, warnings)))

@@ -2,7 +2,6 @@
 //!
 //! This runs in the background after the console is open, because consoles must also work without a quorum.
 
-use super::Author;
 use crate::{
     app::{App, request_id},
     caller::Caller,
@@ -20,7 +19,7 @@ pub(crate) fn record(app: &App, caller: &Caller, vm: &Vm, console: Console) {
     tracing::info!(vm = %vm.name, who = %caller.actor, %console, "a console is opened");
     // The client's own key is not used: opening a console again is a new event.
     let key = idempotency::fresh(app.random.as_ref(), app.clock.now(), Blake3::of(vm.id.to_string().as_bytes()));
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let (consensus, id, name) = (app.consensus.clone(), vm.id, vm.name.clone());
     request_id::spawn(async move {
         if let Err(failure) = author.propose(&consensus, Command::OpenConsole { vm: id, console }).await {

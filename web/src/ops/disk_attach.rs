@@ -6,8 +6,7 @@
 
 use super::{
     answer::vm_changed,
-    propose::{self, Author, expect},
-    vm_change::{about, find, shown, vm_of},
+    vm_change::{about, find, shown},
 };
 use crate::{
     app::App,
@@ -23,6 +22,10 @@ use http::{HeaderMap, Method, StatusCode};
 use std::collections::BTreeMap;
 use waifud_api::disk::AttachQuery;
 use waifud_consensus::Committed;
+use waifud_control::{
+    error::ControlError,
+    propose::{self, Author, expect, vm_of},
+};
 use waifud_model::{change::VmChange, command::Command, level, name::NodeName};
 
 pub(crate) async fn run(
@@ -36,15 +39,15 @@ pub(crate) async fn run(
     let found = node.clone();
     let record = crate::request::lookup::look_up(app, move |view| view::find_node(view, &found))
         .await?
-        .map_err(Failure::Missing)?;
+        .map_err(ControlError::Missing)?;
     if record.id != app.node {
         return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
     }
     if let Some(committed) = author.replay(&app.consensus).await? {
         return attached(app, author, committed, &file).await;
     }
-    let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
-    let refuse = |why: String| Err(Failure::Field { field: "file", why });
+    let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(ControlError::Missing)?;
+    let refuse = |why: String| Err(ControlError::Field { field: "file", why }.into());
     let found = super::disk_export::unclaimed(app, &file).await?;
     let size = app.disks.room(&file).await.map_err(Failure::Disks)?;
     if vm.node != app.node {
@@ -74,10 +77,10 @@ pub(crate) async fn run(
     match author.propose(&app.consensus, command).await {
         Ok(committed) => attached(app, author, committed, &file).await,
         Err(failure) => {
-            if matches!(failure, Failure::Rejected { .. }) {
+            if matches!(failure, ControlError::Rejected { .. }) {
                 app.disks.rename_back(&renamed, &file).await.map_err(Failure::Disks)?;
             }
-            Err(failure)
+            Err(failure.into())
         }
     }
 }

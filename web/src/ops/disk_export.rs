@@ -1,15 +1,13 @@
 //! Gives users the data of a disk, as one file or as a new VM. It runs on the disk's node, and leaves the disk as it is.
 
 use super::{
-    propose::{Author, Done},
-    snapshots::{self, failure_of, find_complete},
+    snapshots::{self, find_complete},
     vm_change::about,
     vm_import, vm_with_disks,
 };
 use crate::{
     app::{App, request_id},
     caller::Caller,
-    ports::{Exported, StorageError, Upload},
     problem::Failure,
     view,
 };
@@ -18,9 +16,15 @@ use waifud_api::{
     disk::{DiskCopyQuery, ExportQuery, HostDisk},
     import::{DiskFile, DiskFormat, VmImport},
     problem::ProblemCode,
-    vm::{self as wire, VmCreate},
+    vm as wire,
+    vm::VmCreate,
 };
 use waifud_common::causes::chain;
+use waifud_control::{
+    error::{ControlError, failure_of},
+    ports::{Exported, StorageError, Upload},
+    propose::{Author, Done},
+};
 use waifud_model::{
     command::Command,
     hardware::{CpuModel, Hardware},
@@ -44,7 +48,7 @@ pub(crate) async fn of_vm(app: &App, caller: &Caller, vm: &Vm, query: &ExportQue
         what = format!("{what} of snapshot {name}");
     }
     let file = export(app, caller, Exported::Vm(vm.id, from), &what, query).await.map_err(|error| match error {
-        StorageError::Missing(why) => Failure::Field { field: "disk", why },
+        StorageError::Missing(why) => ControlError::Field { field: "disk", why },
         other => failure_of(vm)(other),
     })?;
     let event = snapshots::record(vm, StorageEvent::Notice(format!("began to export {what}")));
@@ -86,23 +90,26 @@ async fn export(
 /// An entry of this node that no VM uses, and that is not deleted.
 pub(super) async fn unclaimed(app: &App, file: &str) -> Result<HostDisk, Failure> {
     let mut disks = view::own_disks(app).await?.into_iter();
-    disks.find(|disk| disk.file == file && disk.standing == HostDisk::UNCLAIMED).ok_or_else(|| Failure::Field {
-        field: "file",
-        why: format!(
-            "{} has no such disk that no VM uses; disks of deleted VMs come back with waifuctl undelete",
-            app.name
-        ),
-    })
+    Ok(disks.find(|disk| disk.file == file && disk.standing == HostDisk::UNCLAIMED).ok_or_else(|| {
+        ControlError::Field {
+            field: "file",
+            why: format!(
+                "{} has no such disk that no VM uses; disks of deleted VMs come back with waifuctl undelete",
+                app.name
+            ),
+        }
+    })?)
 }
 
 fn unreadable(file: &str) -> impl FnOnce(StorageError) -> Failure {
     move |error| match error {
-        StorageError::Missing(why) => Failure::Field { field: "file", why },
-        other => Failure::Conflict {
+        StorageError::Missing(why) => ControlError::Field { field: "file", why }.into(),
+        other => ControlError::Conflict {
             code: ProblemCode::Invalid,
             detail: format!("could not read {file}: {other}"),
             remedy: "waifuctl doctor".to_owned(),
-        },
+        }
+        .into(),
     }
 }
 

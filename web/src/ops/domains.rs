@@ -1,14 +1,9 @@
 //! Takes over libvirt domains and gives VMs back. Both run on the node of the domain, because only it can tell what would
 //! happen. Nothing is changed there before the cluster has recorded the request.
 
-use super::{
-    propose::{self, Author, Done},
-    snapshots::failure_of,
-    vm_change::{commit, shown, vm_of},
-};
+use super::vm_change::{commit, shown};
 use crate::{
     app::App,
-    ports::{OwnDomain, draw},
     problem::Failure,
     request::{conditional::IfMatch, vm_ref::VmRef},
 };
@@ -16,6 +11,11 @@ use std::net::Ipv4Addr;
 use waifud_api::{
     domain::{ImportQuery, Release},
     vm as wire,
+};
+use waifud_control::{
+    error::{ControlError, failure_of},
+    ports::{OwnDomain, draw},
+    propose::{self, Author, Done, vm_of},
 };
 use waifud_model::{
     command::{Command, CreateVm},
@@ -46,7 +46,7 @@ pub(crate) async fn import(
     if let Some(committed) = author.replay(&app.consensus).await? {
         return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
     }
-    let refuse = |field, why| Err(Failure::Field { field, why });
+    let refuse = |field, why| Err(ControlError::Field { field, why }.into());
     let Some(OwnDomain { shown: domain, spec }) = list(app, node, Some(uuid)).await?.pop() else {
         return refuse("uuid", format!("{} has no such domain; see waifuctl import libvirt", node.name));
     };

@@ -1,14 +1,7 @@
 //! Plans and records the failover of a VM. It runs on the node that takes over: only that knows what the replica holds, or
 //! whether it reaches Ceph.
 
-use super::{
-    candidates::unhealthy_pool,
-    place,
-    propose::{self, Author, Done},
-    snapshots::failure_of,
-    takeover,
-    vm_change::{self, vm_of},
-};
+use super::{place, vm_change};
 use crate::{
     app::App,
     caller::Caller,
@@ -16,7 +9,6 @@ use crate::{
     request::{
         conditional::IfMatch,
         forward::{ANSWER_MAX, HOPS},
-        planned::Planned,
         vm_ref::VmRef,
     },
 };
@@ -27,6 +19,12 @@ use waifud_api::{
     paths,
     problem::{Problem, ProblemCode},
     replica::{FailoverPlan, FailoverQuery},
+};
+use waifud_control::{
+    error::{ControlError, failure_of},
+    failover,
+    placement::{candidates::unhealthy_pool, planned::Planned},
+    propose::{self, Author, Done, vm_of},
 };
 use waifud_model::{
     command::Command,
@@ -45,7 +43,7 @@ const STARTS_WITHIN: Duration = Duration::from_secs(3);
 const PLANS_WITHIN: Duration = Duration::from_mins(1);
 
 fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
-    Failure::Conflict { code, detail, remedy }
+    ControlError::Conflict { code, detail, remedy }.into()
 }
 
 /// The VM, its node, and the node that takes it over.
@@ -56,21 +54,21 @@ pub(crate) async fn find(
     IfMatch(expect): IfMatch,
     planned: &Planned,
 ) -> Result<(Vm, NodeName, NodeName), Failure> {
-    let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
+    let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
         let id = vm.id;
         propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
-        if !takeover::is_on_ceph(app, &vm).await? {
+        if !failover::is_on_ceph(app, &vm).await? {
             let (name, detail) = (&vm.name, format!("{} has no replica, and not all its disks are on Ceph", vm.name));
             let remedy =
                 format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
             return Err(conflict(ProblemCode::Invalid, detail, remedy));
         }
-        let to = takeover::choose(app, &vm, wanted, planned).await?.name;
+        let to = failover::choose(app, &vm, wanted, planned).await?.name;
         return Ok((vm, from, to));
     };
     if wanted.is_some_and(|wanted| wanted != to) {
-        return Err(Failure::Field { field: "to", why: format!("{} has its replica on {to}", vm.name) });
+        return Err(ControlError::Field { field: "to", why: format!("{} has its replica on {to}", vm.name) }.into());
     }
     Ok((vm, from, to))
 }
@@ -81,7 +79,7 @@ pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<Fai
     let done = propose::expect(committed, vm_of)?;
     let (owner, from) = (done.value.node, done.value.moves.failovers.last().map(|last| last.from.clone()));
     let nodes = from.zip(app.consensus.read(move |view| view.node(owner)).await?);
-    let (from, to) = nodes.ok_or(Failure::Internal("the reply does not match the command"))?;
+    let (from, to) = nodes.ok_or(ControlError::Internal("the reply does not match the command"))?;
     let (owner_answers, at, silent_since, undone, still_runs) = Default::default();
     let plan = |vm: Vm| {
         let on_ceph = vm.moves.replica.is_none();
@@ -132,18 +130,18 @@ pub(crate) async fn run(
         conflict(ProblemCode::InUse, detail, format!("waifuctl migrate {name} --to {to} --restart"))
     };
     if vm.moves.replica.is_none() {
-        let sighting = takeover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
+        let sighting = failover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
         // A drill is a move, in which the owner completes what it has begun.
         if query.force || !owner_answers {
-            takeover::check_whole(vm, &sighting)?;
+            failover::check_whole(vm, &sighting)?;
         }
-        takeover::check_fence(app, &vm.spec, FenceRights::Block).await?;
+        failover::check_fence(app, &vm.spec, FenceRights::Block).await?;
         let plan = FailoverPlan { still_runs: !sighting.watchers.is_empty(), ..plan(None) };
         return match (query.dry_run, query.force) {
             (true, _) => Ok(Done::unchanged(&app.consensus, plan)),
             (false, false) if owner_answers => Err(move_instead()),
-            (false, false) if plan.still_runs => Err(takeover::still_runs(vm, &sighting)),
-            (false, _) => Ok(takeover::record(app, author, vm, &sighting, FailoverPolicy::Manual).await?.map(|_| plan)),
+            (false, false) if plan.still_runs => Err(failover::still_runs(vm, &sighting).into()),
+            (false, _) => Ok(failover::record(app, author, vm, &sighting, FailoverPolicy::Manual).await?.map(|_| plan)),
         };
     }
     let point = app.storage.replica_point(vm, false).await.map_err(failure_of(vm))?;

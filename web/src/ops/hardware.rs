@@ -2,8 +2,8 @@
 //!
 //! The proposing node checks this and not `apply`, because some of it is derived from names by rules that may change.
 
-use super::candidates;
-use crate::{app::App, ports::StorageError, problem::Failure};
+use crate::{app::App, problem::Failure};
+use waifud_control::{error::ControlError, placement::candidates, ports::StorageError};
 use waifud_model::{
     change::VmChange,
     hardware::{Baseline, CpuModel, Firmware, MachineType},
@@ -23,10 +23,10 @@ pub(super) fn least_cpu(model: &CpuModel, version: &TemplateVersion) -> Option<B
 /// Refuses a baseline that is too low for the image, or that some nodes may not know.
 pub(super) fn check_model(app: &App, model: &CpuModel, version: &TemplateVersion) -> Result<(), Failure> {
     let Some(baseline) = model.baseline() else { return Ok(()) };
-    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     let Some(least) = version.guest().least_cpu.filter(|least| *least > baseline) else { return Ok(()) };
     let why = format!("{} does not start on {model}; set the CPU model {}", version.template, model.at_least(least));
-    Err(Failure::Field { field: "cpu_model", why })
+    Err(ControlError::Field { field: "cpu_model", why }.into())
 }
 
 /// True if the image does not start with the default firmware. On Arm, that is UEFI already.
@@ -38,7 +38,7 @@ pub(super) fn needs_uefi(version: &TemplateVersion) -> bool {
 pub(super) async fn check_image(app: &App, vm: &Vm, version: &TemplateVersion) -> Result<(), Failure> {
     if needs_uefi(version) && vm.spec.hardware.firmware != Firmware::Uefi {
         let why = format!("{} needs UEFI; first run: waifuctl set {} --firmware uefi", version.template, vm.name);
-        return Err(Failure::Field { field: "firmware", why });
+        return Err(ControlError::Field { field: "firmware", why }.into());
     }
     check_on_owner(app, vm, &vm.spec.hardware.cpu_model, vm.spec.hardware.machine, Some(version)).await
 }
@@ -50,7 +50,7 @@ pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Resul
     let leaves_pool = |(name, pool): (&DiskName, &PoolName)| pool.is_outside() && !has.pool_of(name).is_outside();
     if (root.is_outside() && !has.pool.is_outside()) || change.disk_pools.iter().any(leaves_pool) {
         let why = "outside is no pool: it stands for the disks that imported VMs came with".to_owned();
-        return Err(Failure::Field { field: "pool", why });
+        return Err(ControlError::Field { field: "pool", why }.into());
     }
     let added = change.disks.iter().filter(|(name, size)| size.is_some() && has.disk(name).is_none());
     let added = added.map(|(name, _)| change.disk_pools.get(name).unwrap_or(root));
@@ -59,7 +59,7 @@ pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Resul
         &app.observer.pools(vm.node),
         added.chain(moved).chain((*root != has.pool).then_some(root)),
     ) {
-        return Err(Failure::Storage(vm.name.clone(), StorageError::NotNow(format!("its node {why}"))));
+        return Err(ControlError::Storage(vm.name.clone(), StorageError::NotNow(format!("its node {why}"))).into());
     }
     if change.cpu_model.is_none() && change.machine.is_none() && change.firmware.is_none() {
         return Ok(());
@@ -70,10 +70,11 @@ pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Resul
         && change.firmware == Some(Firmware::Bios)
         && needs_uefi(version)
     {
-        return Err(Failure::Field {
+        return Err(ControlError::Field {
             field: "firmware",
             why: format!("{} does not start with a BIOS", version.template),
-        });
+        }
+        .into());
     }
     if change.cpu_model.is_none() && change.machine.is_none() {
         return Ok(());
@@ -103,5 +104,5 @@ async fn check_on_owner(
         version.map_or(model.baseline(), |version| least_cpu(model, version)),
         machine,
     ));
-    why.map_or(Ok(()), |why| Err(Failure::Refused(PlacementError::NoneFits(vec![(owner.name, why)]))))
+    why.map_or(Ok(()), |why| Err(ControlError::Refused(PlacementError::NoneFits(vec![(owner.name, why)])).into()))
 }

@@ -1,7 +1,7 @@
 //! Takes the UEFI variables and the TPM's state out of an import's blocks. They come as Proxmox keeps them.
 
-use crate::ports::DiskBlock;
 use waifud_api::import::BlockHeader;
+use waifud_control::ports::DiskBlock;
 
 /// Proxmox gives either of them a volume of 4 MiB.
 const FILE_MAX: usize = 8 << 20;

@@ -1,14 +1,13 @@
 //! Creates a join token. Its text contains a secret and the addresses of the cluster.
 
-use super::propose::{Author, Done};
-use crate::{
-    app::App,
-    ports::{Observed, draw},
-    problem::Failure,
-    view,
-};
+use crate::{app::App, problem::Failure, view};
 use std::{net::SocketAddr, time::Duration};
 use waifud_api::token::{JoinTokenCreate, JoinTokenCreated};
+use waifud_control::{
+    error::ControlError,
+    ports::{Observed, draw},
+    propose::{Author, Done},
+};
 use waifud_model::{
     command::Command,
     ids::{NodeId, TokenId},
@@ -36,13 +35,13 @@ pub(crate) async fn run(
     request: JoinTokenCreate,
 ) -> Result<Done<JoinTokenCreated>, Failure> {
     if !(1..=VALID_MAX).contains(&request.valid_seconds) {
-        return Err(Failure::Field { field: "valid_seconds", why: format!("1 to {VALID_MAX} (30 days)") });
+        return Err(ControlError::Field { field: "valid_seconds", why: format!("1 to {VALID_MAX} (30 days)") }.into());
     }
     if !(1..=USES_MAX).contains(&request.uses) {
-        return Err(Failure::Field { field: "uses", why: format!("1 to {USES_MAX}") });
+        return Err(ControlError::Field { field: "uses", why: format!("1 to {USES_MAX}") }.into());
     }
     let (cluster, nodes) = app.consensus.read(|view| Ok((view.cluster()?, view.nodes()?))).await?;
-    let cluster = cluster.ok_or(Failure::NotInitialised)?;
+    let cluster = cluster.ok_or(ControlError::NotInitialised)?;
     let id = TokenId::from_random(u64::from_le_bytes(draw(app.random.as_ref())));
     let minted =
         app.join_tokens.mint(id, &cluster, &addresses(&nodes, app.node, &app.observed())).map_err(Failure::Mint)?;

@@ -1,8 +1,8 @@
 //! Adds and removes peers: machines that are not nodes but may reach the guests.
 
-use super::propose::{self, Author, Done};
 use crate::{app::App, problem::Failure, request::conditional::IfRevision, view};
 use waifud_api::net as wire;
+use waifud_control::propose::{self, Author, Done};
 use waifud_model::{
     command::{Command, Reply},
     name::PeerName,
@@ -16,10 +16,10 @@ pub(crate) async fn add(
 ) -> Result<Done<wire::NetPeer>, Failure> {
     let wire::NetPeerCreate { name, key } = request;
     let committed = author.propose(&app.consensus, Command::AddNetPeer { name, key }).await?;
-    propose::expect(committed, |reply| match reply {
+    Ok(propose::expect(committed, |reply| match reply {
         Reply::NetPeer(peer) => Some(wire::NetPeer::from(*peer)),
         _ => None,
-    })
+    })?)
 }
 
 pub(crate) async fn remove(

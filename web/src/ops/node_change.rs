@@ -1,9 +1,6 @@
 //! Cordons, labels and removes nodes.
 
-use super::{
-    propose::{self, Author, Done},
-    template_spread,
-};
+use super::template_spread;
 use crate::{
     app::App,
     problem::Failure,
@@ -16,6 +13,10 @@ use crate::{
 use std::time::Duration;
 use waifud_api::node as wire;
 use waifud_consensus::RemovalError;
+use waifud_control::{
+    error::ControlError,
+    propose::{self, Author, Done},
+};
 use waifud_model::{
     command::{Command, Reply},
     ids::NodeId,
@@ -109,7 +110,7 @@ pub(crate) async fn preview_remove(app: &App, name: NodeName, force: bool, expec
     let node = id(app, name.clone(), expect).await?;
     if let Err(reject) = app.consensus.read(move |view| view.try_remove_node(node, force)).await? {
         // Only callers without a scope reach this.
-        return Err(propose::rejected(&app.consensus, &Scope::default(), reject).await);
+        return Err(propose::rejected(&app.consensus, &Scope::default(), reject).await.into());
     }
     template_spread::preview(app, node, &name, force).await?;
     needed(app, name, app.consensus.check_removal(node, CHECK_TIMEOUT).await).await
@@ -131,7 +132,7 @@ async fn needed(app: &App, node: NodeName, removal: Result<(), RemovalError>) ->
 /// Finds the node, and checks that it has not changed since the client read it.
 async fn id(app: &App, name: NodeName, expect: IfRevision) -> Result<NodeId, Failure> {
     expect.settle(&app.consensus).await?;
-    let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
+    let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?;
     expect.check(&view::node_revision(&node)?)?;
     Ok(node.id)
 }

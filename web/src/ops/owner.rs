@@ -5,11 +5,11 @@
 //! at most half a second. If the owner is silent, the answer has only what this node knows. Requests are forwarded
 //! only once: the header [`HOPS`] prevents two nodes with different replicas from asking each other forever.
 
-use super::{propose::dry_run, vm_change::about};
+use super::vm_change::about;
 use crate::{
     app::{App, request_id},
     caller::Caller,
-    ports::{ForwardError, OwnerDetails},
+    forwarder::ForwardError,
     problem::Failure,
     request::{
         forward::{ANSWER_MAX, HOPS, WHILE_ALIVE, at_node},
@@ -24,6 +24,7 @@ use axum::{
 use http::{HeaderMap, Method, Request, Response, request::Parts};
 use std::{convert::Infallible, time::Duration};
 use waifud_api::{paths, vm as wire};
+use waifud_control::{error::ControlError, ports::OwnerDetails, propose::dry_run};
 use waifud_model::{
     hardware::Firmware, level, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm,
 };
@@ -67,7 +68,8 @@ impl OwnerRequest {
 
     pub(crate) async fn pass_to(self, caller: &Caller, node: NodeName) -> Result<Response<Body>, Failure> {
         let Self { app, method, path, headers } = self;
-        let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?;
+        let node =
+            app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(ControlError::Missing)?;
         at_node(&app, caller, &node, method, path, &headers, WHILE_ALIVE).await
     }
 
@@ -110,7 +112,7 @@ impl OwnerRequest {
         }
         let scope = caller.scope.clone();
         let (vm, owner) =
-            app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
+            app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(ControlError::Missing)?;
         let vm = dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_owner(vm)).await?;
         self.about(&vm).answer_on(caller, Some(owner), |app| work(app, vm)).await
     }

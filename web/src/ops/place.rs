@@ -1,6 +1,6 @@
 //! Checks the node that placement has chosen, and converts that decision for the API.
 
-use crate::{app::App, caller::Caller, problem::Failure};
+use crate::{app::App, caller::Caller};
 use axum::body::Body;
 use http::Request;
 use std::time::Duration;
@@ -8,37 +8,13 @@ use waifud_api::{problem::NodeEvidence, vm::Placement};
 use waifud_model::{
     command::Actor,
     ids::NodeId,
-    level,
-    name::PoolName,
-    node::Node,
     placement::{Candidate, Decision, NodeRejection, PlacementError},
     scope::Scope,
     token::Role,
-    vm::Vm,
 };
 
 /// How long the chosen node may take to answer. Gossip takes a few seconds to notice that a node is off.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-
-/// The obstacle and its remedy if a node has the directory of a VM's disks as a pool too, and does not know that. It would
-/// take the VM's files for its own copies.
-pub(super) async fn unaware_sharer(app: &App, vm: &Vm, other: NodeId) -> Result<Option<(String, String)>, Failure> {
-    let is_shared = |node, pool: &PoolName| app.observer.pools(node).get(pool).is_some_and(|reading| reading.is_shared);
-    let shared: Vec<_> = vm.spec.disks().map(|(pool, _)| pool).filter(|pool| is_shared(vm.node, pool)).collect();
-    if shared.is_empty() || app.consensus.applied().borrow().level >= level::FOURTH {
-        return Ok(None);
-    }
-    let owner = vm.node;
-    let nodes = app.consensus.read(move |view| Ok(view.node(owner)?.zip(view.node(other)?))).await?;
-    let Some((owner, Node { name, pools, .. })) = nodes else { return Ok(None) };
-    let ids: Vec<_> = shared.iter().filter_map(|pool| Some(&owner.pools.get(*pool)?.id)).collect();
-    let is_unaware = pools.iter().any(|(pool, record)| ids.contains(&&record.id) && !is_shared(other, pool));
-    Ok(is_unaware.then(|| {
-        let why =
-            format!("{name} shares the directory with the disks of {}, and its waifud could delete them", vm.name);
-        (why, format!("upgrade {name} first"))
-    }))
-}
 
 /// Chooses a node that answers. One that has just been switched off may still count as alive.
 pub(crate) async fn on_answering_node(

@@ -2,6 +2,7 @@
 
 use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
 use waifud_api::vm_change::VmUpdate;
+use waifud_control::error::ControlError;
 use waifud_model::{
     level,
     name::{Names, VmName},
@@ -31,7 +32,7 @@ pub(super) async fn check_start_order(
     }
     let Some(name) = unknown(app, scope, wanted.difference(had).cloned().collect()).await?.pop() else { return Ok(()) };
     let why = format!("there is no VM {name} in the token's scope; create it first");
-    Err(Failure::rejected(Reject::BadSpec { field: "start_after".to_owned(), why }))
+    Err(ControlError::rejected(Reject::BadSpec { field: "start_after".to_owned(), why }).into())
 }
 
 /// What an update names in vain.

@@ -1,23 +1,26 @@
 //! Gives VMs replicas, deletes them, and tells the doctor about them. Any node takes these requests.
 
-use super::{
-    candidates::{self, Need},
-    place::unaware_sharer,
-    propose::{self, Author, Done},
-    vm_change::{find, shown, vm_of},
-};
+use super::vm_change::{find, shown};
 use crate::{
     app::App,
-    ports::draw,
-    problem::{Failure, refusal::for_migration},
-    request::{conditional::IfMatch, planned::Planned, vm_ref::VmRef},
+    problem::Failure,
+    request::{conditional::IfMatch, vm_ref::VmRef},
     view,
 };
 use waifud_api::{
-    doctor::{Check, Finding},
     problem::ProblemCode,
     replica::{DEFAULT_EVERY, ReplicateQuery},
     vm as wire,
+};
+use waifud_control::{
+    error::{ControlError, refusal::for_migration},
+    moves::unaware_sharer,
+    placement::{
+        candidates::{self, Need},
+        planned::Planned,
+    },
+    ports::draw,
+    propose::{self, Author, Done, vm_of},
 };
 use waifud_model::{
     command::Command,
@@ -42,7 +45,7 @@ pub(crate) async fn set(
     if let Some(committed) = author.replay(&app.consensus).await? {
         return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
     }
-    let (mut vm, _) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
+    let (mut vm, _) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let id = vm.id;
     propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
     let replica = match &query {
@@ -52,7 +55,7 @@ pub(crate) async fn set(
     if let Some(Replica { node, .. }) = replica.as_ref().or(vm.moves.replica.as_ref())
         && let Some((detail, remedy)) = unaware_sharer(app, &vm, *node).await?
     {
-        return Err(Failure::Conflict { code: ProblemCode::Invalid, detail, remedy });
+        return Err(ControlError::Conflict { code: ProblemCode::Invalid, detail, remedy }.into());
     }
     if query.is_some_and(|query| query.dry_run) {
         vm.moves.replica.clone_from(&replica);
@@ -88,13 +91,13 @@ async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planne
 
 fn lacks_replica(Vm { name, .. }: &Vm) -> Failure {
     let remedy = format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
-    Failure::Conflict { code: ProblemCode::Invalid, detail: format!("{name} has no replica"), remedy }
+    ControlError::Conflict { code: ProblemCode::Invalid, detail: format!("{name} has no replica"), remedy }.into()
 }
 
 /// The node for a new replica, by the rules of placement.
 async fn choose(app: &App, vm: &Vm, to: Option<NodeName>, planned: &Planned) -> Result<(NodeId, NodeName), Failure> {
     if let Some(to) = to.clone() {
-        let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?;
+        let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(ControlError::Missing)?;
         // The state's rule refuses these with its own words.
         if node.id == vm.node || vm.moves.replica.is_some() {
             return Ok((node.id, node.name));
@@ -121,7 +124,7 @@ async fn choose(app: &App, vm: &Vm, to: Option<NodeName>, planned: &Planned) -> 
     let reasons: Vec<_> = found.iter().map(|(why, _)| why.as_str()).collect();
     let why = if reasons.is_empty() { alone.0.to_owned() } else { reasons.join("; ") };
     let detail = format!("no node can keep a replica of {}: {why}", vm.name);
-    Err(Failure::Conflict { code: ProblemCode::NoNodeFits, detail, remedy })
+    Err(ControlError::Conflict { code: ProblemCode::NoNodeFits, detail, remedy }.into())
 }
 
 /// A warning if a failover to its replica would put a VM beside others of its group.
@@ -135,23 +138,4 @@ pub(crate) async fn spread_warning(app: &App, vm: &wire::Vm) -> Result<Option<St
     let is_beside = found.iter().any(|candidate| candidate.group_count > 0);
     Ok(is_beside
         .then(|| format!("{node} has another VM with the label {group}, which a failover puts {} beside", vm.name)))
-}
-
-/// The doctor's finding about a VM of this node whose replica does not protect it as promised.
-pub(super) fn finding(app: &App, vm: &Vm) -> Option<Finding> {
-    let (name, replica, now) = (&vm.name, view::replica(vm, &app.observed())?, app.clock.now());
-    let problem = app.storage.replica_problem(vm.id);
-    let (seen, effect) = match replica.at.zip(replica.stale_at) {
-        None => ("has no complete copy that is known here".to_owned(), "a failover may be impossible"),
-        Some((at, stale_at)) if stale_at.0 < now || problem.is_some() => {
-            (format!("is {} s old", now.since(at.0).as_secs()), "a failover loses what its guest has written since")
-        }
-        Some(_) => return None,
-    };
-    let (why, remedy) = match problem {
-        Some(why) => (format!(": {why}"), "remove the cause; the rounds then go on by themselves".to_owned()),
-        None => (String::new(), "wait for the round or the job that waifuctl task list shows".to_owned()),
-    };
-    let seen = format!("the replica of {name} on {} {seen}{why}", replica.node);
-    Some(Finding::warning(Check::Other, seen, effect, remedy).about("replicas"))
 }

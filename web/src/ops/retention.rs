@@ -1,6 +1,5 @@
 //! What retention rules that have become smaller will delete: for warnings, for the doctor, and to delete it now.
 
-use super::propose::{Author, Done};
 use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of};
 use futures::{StreamExt as _, stream};
 use std::time::Duration;
@@ -11,6 +10,10 @@ use waifud_api::{
     time::Time,
 };
 use waifud_consensus::state::{ReadError, View};
+use waifud_control::{
+    error::ControlError,
+    propose::{Author, Done},
+};
 use waifud_model::{
     backup::{self, BackupSchedule},
     command::Command,
@@ -211,7 +214,7 @@ pub(crate) async fn expire_now(
     vms: Option<ScheduleTarget>,
     kinds: Kinds,
 ) -> Result<Done<Expiring>, Failure> {
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let mut count = 0;
     for Smaller { series, cost, .. } in of_schedule(app, caller, vms, kinds).await? {
         let command = Command::Storage(StorageCommand::Retain(series, RuleChange::Now));

@@ -1,13 +1,15 @@
 //! Lists, sets and ends the schedules of snapshots.
 
-use super::{
-    propose::{self, Author, Done},
-    snapshots, vm_change,
-};
-use crate::{app::App, ports::StorageError, problem::Failure, request::vm_ref::VmRef};
+use super::vm_change;
+use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
 use http::HeaderMap;
 use waifud_api::snapshot as wire;
 use waifud_consensus::state::{ReadError, View};
+use waifud_control::{
+    error::{ControlError, failure_of},
+    ports::StorageError,
+    propose::{self, Author, Done},
+};
 use waifud_model::{
     command::Command,
     labels::Labels,
@@ -45,12 +47,12 @@ pub(crate) async fn vms_of(
 ) -> Result<ScheduleTarget, Failure> {
     match (request.vm.clone(), request.labels.is_empty()) {
         (Some(name), true) => Ok(ScheduleTarget::Vm(
-            vm_change::find(app, scope, VmRef::new(name, headers)?).await?.map_err(Failure::Missing)?.0.id,
+            vm_change::find(app, scope, VmRef::new(name, headers)?).await?.map_err(ControlError::Missing)?.0.id,
         )),
         // The check of its size would name VMs outside the scope.
-        (None, false) if !scope.is_whole() => Err(Failure::rejected(Reject::VmsOnly)),
+        (None, false) if !scope.is_whole() => Err(ControlError::rejected(Reject::VmsOnly).into()),
         (None, false) => Ok(ScheduleTarget::Labels(request.labels.clone())),
-        _ => Err(Failure::Field { field: "vm", why: "give either a VM or labels".to_owned() }),
+        _ => Err(ControlError::Field { field: "vm", why: "give either a VM or labels".to_owned() }.into()),
     }
 }
 
@@ -66,9 +68,9 @@ pub(crate) async fn set(
             StorageCommand::SetSchedule(app.consensus.read(move |view| check(view, schedule)).await??)
         }
         (None, None) => StorageCommand::DeleteSchedule(target),
-        _ => return Err(Failure::Field { field: "keep", why: "give it together with every".to_owned() }),
+        _ => return Err(ControlError::Field { field: "keep", why: "give it together with every".to_owned() }.into()),
     };
-    propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, |_| Some(request))
+    Ok(propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, |_| Some(request))?)
 }
 
 /// Refuses a schedule that keeps more snapshots than one of its VMs can have.
@@ -85,7 +87,7 @@ fn check(view: &View<'_>, new: Schedule) -> Result<Result<Schedule, Failure>, Re
                 "{keep} needs {} snapshots, and a VM can have {CHAINED_SNAPSHOTS_MAX} in pool {pool}",
                 keep.most()
             );
-            return Ok(Err(snapshots::failure_of(vm)(StorageError::TooMany(why))));
+            return Ok(Err(failure_of(vm)(StorageError::TooMany(why)).into()));
         }
     }
     Ok(Ok(new))

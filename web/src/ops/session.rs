@@ -1,19 +1,20 @@
 //! Signs browsers in and out, and creates one-time links. Only signing in with an API token works without a quorum.
 
-use super::{
-    join_token_create::log_time,
-    propose::{Author, Done},
-};
+use super::join_token_create::log_time;
 use crate::{
     app::App,
     auth::{api_secret::ApiSecret, bearer, cookie},
     caller::Caller,
-    ports::draw,
     problem::Failure,
     view,
 };
 use std::time::Duration;
 use waifud_api::session::{Session, SignInLink};
+use waifud_control::{
+    error::ControlError,
+    ports::draw,
+    propose::{Author, Done},
+};
 use waifud_model::{
     command::{Actor, Command},
     ids::TokenId,
@@ -44,7 +45,7 @@ pub(crate) async fn open(app: &App, text: &str) -> Result<(ApiSecret, Caller), F
     let secret: ApiSecret = text.trim().trim_start_matches('\u{feff}').parse().map_err(|_| Failure::Unauthenticated)?;
     let mut token = bearer::token(app, &secret).await?;
     // Another node may have created it just now.
-    if token.is_none() && app.consensus.linearize(crate::LINEARIZE_WITHIN).await.is_ok() {
+    if token.is_none() && app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.is_ok() {
         token = bearer::token(app, &secret).await?;
     }
     let token = token.ok_or(Failure::Unauthenticated)?;
@@ -54,9 +55,9 @@ pub(crate) async fn open(app: &App, text: &str) -> Result<(ApiSecret, Caller), F
     let secret = ApiSecret::new(token.id, draw(app.random.as_ref()));
     let command = Command::Session(SessionCommand::Open(secret.hash()));
     match Author::once(app, Actor::Token(token.id)).try_propose(&app.consensus, command).await? {
-        Ok(committed) => app.consensus.wait_applied(committed.index, crate::LINEARIZE_WITHIN).await,
+        Ok(committed) => app.consensus.wait_applied(committed.index, waifud_control::LINEARIZE_WITHIN).await,
         Err(Reject::UnknownActor) => return Err(Failure::Unauthenticated),
-        Err(reject) => return Err(Failure::rejected(reject)),
+        Err(reject) => return Err(ControlError::rejected(reject).into()),
     };
     Ok((secret, token.into()))
 }

@@ -1,18 +1,14 @@
 //! Takes, deletes and restores snapshots, on the owner of their VM. Only taking one works without a quorum.
 
-use super::{
-    propose::{self, Author, Done},
-    vm_change::{about, shown, vm_of, within_limits},
-};
-use crate::{
-    app::App,
-    caller::Caller,
-    ports::{OwnSnapshot, Requested, StorageError},
-    problem::Failure,
-    request::conditional::IfMatch,
-};
+use super::vm_change::{about, shown, within_limits};
+use crate::{app::App, caller::Caller, problem::Failure, request::conditional::IfMatch};
 use waifud_api::{snapshot::Snapshot, vm as wire};
 use waifud_common::nearest::nearest;
+use waifud_control::{
+    error::{ControlError, failure_of},
+    ports::{OwnSnapshot, Requested, StorageError},
+    propose::{self, Author, Done, vm_of},
+};
 use waifud_model::{
     change,
     command::Command,
@@ -24,10 +20,6 @@ use waifud_model::{
     storage::{PoolHealth, StorageCommand, StorageEvent},
     vm::Vm,
 };
-
-pub(crate) fn failure_of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
-    |error| Failure::Storage(vm.name.clone(), error)
-}
 
 fn job(author: &Author, vm: &Vm) -> Requested {
     Requested { vm: vm.id, by: author.actor.clone() }
@@ -41,14 +33,14 @@ async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Fa
     app.storage.check_all_listed(vm.id).await.map_err(failure_of(vm))?;
     let similar = nearest(name.as_str(), all.iter().map(|snapshot| snapshot.shown.name.as_str()));
     let guess = similar.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
-    Err(failure_of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}"))))
+    Err(failure_of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}"))).into())
 }
 
 pub(super) async fn find_complete(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
     let why = format!("a disk of snapshot {name} is missing: its pool is unavailable, or the snapshot was interrupted");
-    Some(find(app, vm, name).await?)
+    Ok(Some(find(app, vm, name).await?)
         .filter(|found| found.shown.complete)
-        .ok_or_else(|| failure_of(vm)(StorageError::NotNow(why)))
+        .ok_or_else(|| failure_of(vm)(StorageError::NotNow(why)))?)
 }
 
 pub(super) fn record(vm: &Vm, event: StorageEvent) -> Command {
@@ -76,7 +68,7 @@ pub(crate) async fn create(
 /// Refuses the snapshot of a running job.
 fn lasting(vm: &Vm, found: OwnSnapshot) -> Result<OwnSnapshot, Failure> {
     let why = format!("a backup or a copy uses snapshot {}, and deletes it when it ends", found.shown.name);
-    if found.shown.kind == "temporary" { Err(failure_of(vm)(StorageError::NotNow(why))) } else { Ok(found) }
+    if found.shown.kind == "temporary" { Err(failure_of(vm)(StorageError::NotNow(why)).into()) } else { Ok(found) }
 }
 
 pub(crate) async fn keep(app: &App, author: &Author, vm: &Vm, name: SnapshotName) -> Result<Done<Snapshot>, Failure> {
@@ -93,8 +85,8 @@ pub(crate) async fn note(
     note: String,
 ) -> Result<Done<Snapshot>, Failure> {
     // A node of 0.2.0 would drop the note when it next writes the description.
-    app.consensus.check_level(level::THIRD).map_err(Failure::Propose)?;
-    change::check_text("note", &note).map_err(Failure::rejected)?;
+    app.consensus.check_level(level::THIRD).map_err(ControlError::Propose)?;
+    change::check_text("note", &note).map_err(ControlError::rejected)?;
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
     let noted = app.storage.note_snapshot(job(author, vm), found.id, note).await.map_err(failure_of(vm))?;
     Ok(Done::unchanged(&app.consensus, noted.shown))
@@ -115,7 +107,8 @@ pub(crate) async fn delete(
     {
         return Err(failure_of(vm)(StorageError::NotNow(format!(
             "a part of snapshot {name} is in pool {pool}, which is unavailable"
-        ))));
+        )))
+        .into());
     }
     if !dry_run {
         author.propose(&app.consensus, record(vm, StorageEvent::SnapshotDeleted(name))).await?;

@@ -1,14 +1,12 @@
 //! Changes what is recorded about a template version, or makes it the newest one.
 
-use super::propose::{self, Author, Done};
 use crate::{app::App, problem::Failure, request::conditional::IfRevision, view};
-use waifud_api::template::{self as wire, TemplateSelector, VersionUpdate};
-use waifud_model::{
-    command::{Command, Reply},
-    digest::Blake3,
-    name::TemplateName,
-    template::{TemplateVersion, VersionChange},
+use waifud_api::{
+    template as wire,
+    template::{TemplateSelector, VersionUpdate},
 };
+use waifud_control::propose::{self, Author, Done, version_of};
+use waifud_model::{command::Command, digest::Blake3, name::TemplateName, template::VersionChange};
 
 pub(crate) async fn run(
     app: &App,
@@ -28,10 +26,6 @@ pub(crate) async fn run(
     let done = propose::expect(committed, version_of)?;
     let shown = view::template_version(&app.consensus, &app.observed(), &done.value).await?;
     Ok(done.map(|_| shown))
-}
-
-pub(super) fn version_of(reply: Reply) -> Option<TemplateVersion> {
-    if let Reply::Template(version) = reply { Some(*version) } else { None }
 }
 
 /// Finds the selected version. Checks that the template has not changed since the client read it.

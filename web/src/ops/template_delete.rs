@@ -1,11 +1,12 @@
 //! Deletes a template, or one of its versions. The nodes delete the images when they apply the command.
 
-use super::{
-    propose::{Author, Done},
-    template_change::find,
-};
+use super::template_change::find;
 use crate::{app::App, problem::Failure, request::conditional::IfRevision};
 use waifud_api::template::{TemplateSelector, VersionPrefix};
+use waifud_control::{
+    error::ControlError,
+    propose::{Author, Done},
+};
 use waifud_model::{command::Command, digest::Blake3, name::TemplateName};
 
 pub(crate) async fn run(
@@ -31,7 +32,11 @@ pub(crate) async fn preview(
 ) -> Result<(), Failure> {
     let selector = TemplateSelector { name: template.clone(), version };
     let version = meant(app, selector, expect).await?;
-    app.consensus.read(move |view| view.try_delete_template(&template, version)).await?.map_err(Failure::rejected)
+    Ok(app
+        .consensus
+        .read(move |view| view.try_delete_template(&template, version))
+        .await?
+        .map_err(ControlError::rejected)?)
 }
 
 /// Finds the selected version, or `None` for all versions.

@@ -5,11 +5,11 @@
 
 use crate::{
     app::App,
-    ports::Copying,
     problem::{Failure, template_spread::SpreadError},
 };
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
+use waifud_control::ports::Copying;
 use waifud_model::{digest::Blake3, ids::NodeId, name::NodeName, size::ByteSize, template::TemplateVersion};
 
 /// How long a request waits for the copies. Clients wait 10 s for the whole removal.

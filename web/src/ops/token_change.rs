@@ -1,12 +1,14 @@
 //! Creates API tokens, and revokes API tokens and join tokens.
 
-use super::{
-    join_token_create::log_time,
-    propose::{Author, Done},
-};
-use crate::{app::App, auth::api_secret::ApiSecret, ports::draw, problem::Failure, view};
+use super::join_token_create::log_time;
+use crate::{app::App, auth::api_secret::ApiSecret, problem::Failure, view};
 use std::time::Duration;
 use waifud_api::token::{ApiTokenCreated, LimitedTokenCreate};
+use waifud_control::{
+    error::ControlError,
+    ports::draw,
+    propose::{Author, Done},
+};
 use waifud_model::{
     command::Command,
     ids::TokenId,
@@ -32,14 +34,22 @@ pub(crate) async fn create(
 ) -> Result<Done<ApiTokenCreated>, Failure> {
     if request.description.chars().count() > DESCRIPTION_MAX || request.description.chars().any(char::is_control) {
         let why = format!("at most {DESCRIPTION_MAX} characters, none of them control characters");
-        return Err(Failure::Field { field: "description", why });
+        return Err(ControlError::Field { field: "description", why }.into());
     }
     if request.valid_seconds.is_some_and(|s| !(1..=VALID_MAX).contains(&s)) {
-        return Err(Failure::Field { field: "valid_seconds", why: format!("1 to {VALID_MAX}; leave it out for ever") });
+        return Err(ControlError::Field {
+            field: "valid_seconds",
+            why: format!("1 to {VALID_MAX}; leave it out for ever"),
+        }
+        .into());
     }
     // A script with an accidentally empty list must not get a token for all VMs.
     if request.scope.as_ref().is_some_and(Labels::is_empty) {
-        return Err(Failure::Field { field: "scope", why: "at least one label; leave it out for all VMs".to_owned() });
+        return Err(ControlError::Field {
+            field: "scope",
+            why: "at least one label; leave it out for all VMs".to_owned(),
+        }
+        .into());
     }
     let limits = limits(&request, app.consensus.applied().borrow().level);
     let now = log_time(app);

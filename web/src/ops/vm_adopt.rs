@@ -1,13 +1,13 @@
 //! Records what a node has of a VM that an older state lacks.
 
-use super::{
-    Done,
-    propose::{Author, expect},
-    vm_change::{shown, vm_of},
-};
-use crate::{app::App, ports::BackupsError, problem::Failure, request::vm_ref::VmRef};
+use super::vm_change::shown;
+use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
 use waifud_api::{disk::Unrecorded, vm::Vm};
 use waifud_consensus::state::{ReadError, View};
+use waifud_control::{
+    ports::BackupsError,
+    propose::{Author, Done, expect, vm_of},
+};
 use waifud_model::{
     command::Command,
     storage::{Lead, StorageCommand},

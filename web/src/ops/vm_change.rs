@@ -4,16 +4,11 @@
 //! A dry run asks the rule that decides about the command, and checks nothing itself. The outcome can only differ if
 //! other requests change something in between.
 
-use super::{
-    hardware,
-    propose::{self, Author, Done},
-    vm_create::image_of,
-    windows,
-};
+use super::{hardware, vm_create::image_of, windows};
 use crate::{
     app::App,
     caller::Caller,
-    problem::{Failure, Missing, Names},
+    problem::Failure,
     request::{conditional::IfMatch, lookup::look_up, vm_ref::VmRef},
     view::{
         self,
@@ -26,9 +21,13 @@ use waifud_api::{
     vm as wire,
     vm_change::{GRACE_MAX_S, VmUpdate, VmUpdatePreview},
 };
+use waifud_control::{
+    error::{ControlError, Missing, Names},
+    propose::{self, Author, Done, vm_of},
+};
 use waifud_model::{
     change::{Patch, VmChange},
-    command::{Command, Reply},
+    command::Command,
     failover::{FenceRights, is_on_ceph},
     hardware::Firmware,
     host::DeviceSource,
@@ -39,8 +38,7 @@ use waifud_model::{
     reject::Reject,
     scope::Scope,
     storage::keeps_no_deleted,
-    vm::Phase,
-    vm::{ImageRef, Vm, VmSpec},
+    vm::{ImageRef, Phase, Vm, VmSpec},
     vm_value,
 };
 
@@ -118,12 +116,13 @@ async fn fresh_image(
     name: &VmRef,
     template: Option<TemplateSelector>,
 ) -> Result<(Vm, NodeName, ImageRef), Failure> {
-    let (vm, node) = find(app, scope, name.clone()).await?.map_err(Failure::Missing)?;
+    let (vm, node) = find(app, scope, name.clone()).await?.map_err(ControlError::Missing)?;
     if template.is_none() && vm.spec.image.is_none() {
-        return Err(Failure::Field {
+        return Err(ControlError::Field {
             field: "template",
             why: format!("{} has none, so name one to recreate it from", vm.name),
-        });
+        }
+        .into());
     }
     let selector = template.unwrap_or_else(|| vm.spec.image.template.clone().into());
     let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
@@ -151,11 +150,12 @@ fn keep_replica(app: &App, vm @ Vm { name, .. }: &Vm, node: &NodeName, now: bool
     if now || !is_silent || vm.moves.replica.is_none() || vm.phase != Phase::Live {
         return Ok(());
     }
-    Err(Failure::Conflict {
+    Err(ControlError::Conflict {
         code: ProblemCode::InUse,
         detail: format!("{node} is silent, so the replica of {name} may be its only copy, and could not be undeleted"),
         remedy: format!("first: waifuctl failover {name}. To delete it for good: waifuctl delete {name} --now"),
-    })
+    }
+    .into())
 }
 
 /// Why the deletion of a VM cannot be undone, although its disks are not deleted at once.
@@ -178,7 +178,7 @@ pub(crate) async fn preview_delete(
     expect: IfMatch,
     now: bool,
 ) -> Result<wire::Vm, Failure> {
-    let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
+    let (vm, node) = find(app, scope, name).await?.map_err(ControlError::Missing)?;
     keep_replica(app, &vm, &node, now)?;
     let id = vm.id;
     let level = Command::DeleteVm { vm: id, expect: expect.0, now }.level();
@@ -188,7 +188,7 @@ pub(crate) async fn preview_delete(
 
 pub(super) fn about(vm: &Vm, reject: Reject) -> Failure {
     let names = Names { vms: [(vm.id, vm.name.clone())].into(), ..Names::default() };
-    Failure::Rejected { reject, names: Box::new(names) }
+    ControlError::Rejected { reject, names: Box::new(names) }.into()
 }
 
 pub(crate) async fn update(
@@ -204,7 +204,7 @@ pub(crate) async fn update(
             complete(app, &author.scope, &mut change, &vm).await?;
             author.propose(&app.consensus, Command::ChangeVm { vm: vm.id, change, expect: expect.0 }).await?
         }
-        Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
+        Err(missing) => author.replay_or(&app.consensus, ControlError::Missing(missing)).await?,
     };
     shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
@@ -224,7 +224,7 @@ async fn complete(app: &App, scope: &Scope, change: &mut VmChange, vm: &Vm) -> R
     change.time_zone.iter_mut().try_for_each(|zone| windows::spell_zone(app, zone))?;
     hardware::check_change(app, vm, change).await?;
     if change.failover.is_some_and(|policy| !policy.is_manual()) {
-        super::takeover::check_fence(app, &vm.spec, FenceRights::All).await?;
+        waifud_control::failover::check_fence(app, &vm.spec, FenceRights::All).await?;
     }
     // A guest with a PCI device holds all of its maximum memory.
     if let Some(names) = change.devices.clone().filter(|_| change.memory_max.is_keep()) {
@@ -251,7 +251,7 @@ pub(crate) async fn preview_update(
 ) -> Result<VmUpdatePreview, Failure> {
     let scope = &caller.scope;
     let mut change = resolved(app, update).await?;
-    let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
+    let (vm, node) = find(app, scope, name).await?.map_err(ControlError::Missing)?;
     complete(app, scope, &mut change, &vm).await?;
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();
@@ -301,7 +301,11 @@ pub(super) async fn find(app: &App, scope: &Scope, name: VmRef) -> Result<Result
 
 /// Refuses labels outside the scope, with the same reject as the state machine.
 pub(super) fn within(scope: &Scope, labels: &Labels) -> Result<(), Failure> {
-    if scope.has(labels) { Ok(()) } else { Err(Failure::rejected(Reject::OutsideScope { scope: scope.clone() })) }
+    if scope.has(labels) {
+        Ok(())
+    } else {
+        Err(ControlError::rejected(Reject::OutsideScope { scope: scope.clone() }).into())
+    }
 }
 
 /// Refuses what the limits of the caller's token do not allow, with the same reject as the state machine.
@@ -314,7 +318,7 @@ pub(super) async fn within_limits(
 ) -> Result<(), Failure> {
     let actor = caller.actor.clone();
     let tried = app.consensus.read(move |view| view.try_limits(&actor, id, before.as_ref(), &after)).await?;
-    tried.map_err(Failure::rejected)
+    Ok(tried.map_err(ControlError::rejected)?)
 }
 
 pub(super) async fn commit(
@@ -325,7 +329,7 @@ pub(super) async fn commit(
 ) -> Result<Done<wire::Vm>, Failure> {
     let committed = match find(app, &author.scope, name).await? {
         Ok((vm, _)) => author.propose(&app.consensus, command(&vm)).await?,
-        Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
+        Err(missing) => author.replay_or(&app.consensus, ControlError::Missing(missing)).await?,
     };
     shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
@@ -346,17 +350,10 @@ pub(super) async fn commit_deletion(
         match author.try_propose(&app.consensus, command(vm.id, Some(vm.generation))).await? {
             Ok(committed) => return shown(app, &author.scope, propose::expect(committed, vm_of)?).await,
             Err(Reject::Stale { .. }) => {}
-            Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await),
+            Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await.into()),
         }
     }
     commit(app, author, name, |vm| command(vm.id, expect.or(Some(vm.generation)))).await
-}
-
-pub(super) fn vm_of(reply: Reply) -> Option<Vm> {
-    match reply {
-        Reply::Vm(vm) => Some(*vm),
-        _ => None,
-    }
 }
 
 pub(super) async fn shown(app: &App, scope: &Scope, done: Done<Vm>) -> Result<Done<wire::Vm>, Failure> {
@@ -369,6 +366,7 @@ pub(super) async fn owner_name(app: &App, vm: &Vm) -> Result<NodeName, Failure> 
     let owner = vm.node;
     let node = app.consensus.read(move |view| view.node(owner)).await?;
     // The answer to a repeated request may be about a node that was removed since.
-    node.map_or_else(|| NodeName::new(owner.to_string()), |node| Ok(node.name))
-        .map_err(|_| Failure::Internal("the id of a node is no name"))
+    Ok(node
+        .map_or_else(|| NodeName::new(owner.to_string()), |node| Ok(node.name))
+        .map_err(|_| ControlError::Internal("the id of a node is no name"))?)
 }

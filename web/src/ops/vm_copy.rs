@@ -1,15 +1,19 @@
 //! Makes a new VM or a template version from the disks of a VM, on its owner.
 
 use super::{
-    propose::{self, Author, Done},
-    snapshots::{failure_of, find_complete},
-    template_add::{self, NewImage},
-    vm_change::{shown, vm_of, within_limits},
+    snapshots::find_complete,
+    vm_change::{shown, within_limits},
     vm_with_disks,
 };
-use crate::{app::App, caller::Caller, ports::draw, problem::Failure};
+use crate::{app::App, caller::Caller, problem::Failure};
 use std::net::Ipv4Addr;
 use waifud_api::{snapshot::CopyQuery, template, vm as wire};
+use waifud_control::{
+    error::{ControlError, failure_of},
+    ports::draw,
+    propose::{self, Author, Done, vm_of},
+    templates::versions::{self, NewImage},
+};
 use waifud_model::{
     command::{Command, CreateVm},
     failover::FailoverPolicy,
@@ -31,7 +35,7 @@ struct Original {
 
 async fn original(app: &App, vm: &Vm, snapshot: Option<&SnapshotName>) -> Result<Original, Failure> {
     // A missing quorum is better reported before the copy than after it.
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let (snapshot, disks) = match snapshot {
         Some(name) => find_complete(app, vm, name).await.map(|found| (Some(found.id), found.disks))?,
         None => (None, DiskSet::of(vm)),
@@ -125,10 +129,10 @@ pub(crate) async fn to_template(
         let warning = (!bus.is_virtio() || !model.is_virtio()).then(|| {
             format!("VMs from it get virtio; if its system lacks those drivers, create them with --disk-bus {bus} --card-model {model}")
         });
-        Ok(template_add::record(app, author, name, new).await?.map(|mut version| {
+        Ok(versions::record(app, author, name, new).await?.map(|mut version| {
             version.warnings.extend(warning);
             version
         }))
     };
-    propose::as_task(&task, work).await
+    vm_with_disks::as_task(&task, work).await
 }

@@ -9,24 +9,30 @@
 //! ```
 
 use super::{
-    candidates::{self, Need},
     documents,
     hardware::{self, least_cpu},
     place,
-    propose::{self, Author, Done},
-    vm_change::{owner_name, vm_of, within, within_limits},
+    vm_change::{owner_name, within, within_limits},
     windows,
 };
 use crate::{
     app::{App, placing::Turn},
     caller::Caller,
-    ports::{Observed, Random, draw},
     problem::Failure,
-    request::{extract::Unchecked, lookup::look_up, planned::Planned},
+    request::{extract::Unchecked, lookup::look_up},
     view,
 };
 use rand::{SeedableRng, rngs::StdRng};
 use waifud_api::vm::{Placement, PlacementPreview, StatedDefaults, TemplateRef, VmCreate, VmCreated};
+use waifud_control::{
+    error::ControlError,
+    placement::{
+        candidates::{self, Need},
+        planned::Planned,
+    },
+    ports::{Observed, Random, draw},
+    propose::{self, Author, Done, vm_of},
+};
 use waifud_model::{
     change,
     cloud_init::CloudInit,
@@ -100,7 +106,7 @@ pub(crate) async fn run(
             Err(Reject::Crowded(_)) => {}
             Err(Reject::DoesNotFit { .. }) if has_headroom && tries > 0 => is_tight = true,
             Err(reject) if tries > 0 && another_try_helps(&request, &reject) => is_tight = true,
-            Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await),
+            Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await.into()),
         }
     }
 }
@@ -140,7 +146,7 @@ fn check(scope: &Scope, request: &VmCreate, unchecked: Unchecked) -> Result<Vec<
     // With the address of a deleted VM, a guest would get what others still send to it, or allow it.
     if request.address.is_some() && !scope.is_whole() {
         let why = "a token with a scope cannot choose an address".to_owned();
-        return Err(Failure::rejected(Reject::BadSpec { field: "address".to_owned(), why }));
+        return Err(ControlError::rejected(Reject::BadSpec { field: "address".to_owned(), why }).into());
     }
     if !request.spread.is_empty() && request.labels.get(&request.spread).is_none() {
         warnings.push(format!("spread: the VM has no label {}, so it is kept apart from no other", request.spread));
@@ -186,10 +192,10 @@ async fn decide(
     hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(app, request, &version, cds)?;
     let needed = if request.address.is_some() { level::THIRD } else { settings::level_of(&plan.spec) };
-    app.consensus.check_level(needed).map_err(Failure::Propose)?;
+    app.consensus.check_level(needed).map_err(ControlError::Propose)?;
     let level = app.consensus.applied().borrow().level;
     if !plan.spec.failover.is_manual() {
-        super::takeover::check_fence(app, &plan.spec, FenceRights::All).await?;
+        waifud_control::failover::check_fence(app, &plan.spec, FenceRights::All).await?;
     }
     let need = Need { starts: request.start, planned, ..Need::default() };
     let (mut candidates, nodes) = candidates::all(app, &plan.spec, need).await?;
@@ -208,7 +214,7 @@ async fn decide(
         at_home.map_or_else(|| turn.place(&plan.placement, &plan.spec, all), Ok)
     };
     let placed = place::on_answering_node(app, &mut candidates, choose).await;
-    let decision = placed.map_err(Failure::Refused)?;
+    let decision = placed.map_err(ControlError::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
         complete(&mut plan, request, chosen, &Platform::common(&nodes), level);
     }
@@ -304,7 +310,7 @@ fn plan(
     for (name, size) in &request.disks {
         let Some(slot) = hardware.free_slot() else {
             let why = format!("{} given; at most {DISKS_MAX}", request.disks.len());
-            return Err(Failure::rejected(Reject::BadSpec { field: "disks".to_owned(), why }));
+            return Err(ControlError::rejected(Reject::BadSpec { field: "disks".to_owned(), why }).into());
         };
         hardware.disks.push(DataDisk { name: name.clone(), slot, size: *size, born: Generation::FIRST });
     }
@@ -323,11 +329,11 @@ fn plan(
     let warnings = if is_windows { windows::equip(app, &mut spec, installs) } else { Vec::new() };
     if spec.cloud_init.answer_file().is_some() && !is_windows {
         let why = "it is an answer file, which only Windows reads; add --os windows".to_owned();
-        return Err(Failure::Field { field: "user_data", why });
+        return Err(ControlError::Field { field: "user_data", why }.into());
     }
     change::assign_pools(&mut spec, &request.disk_pools)
         .and_then(|()| change::check(&spec))
-        .map_err(Failure::rejected)?;
+        .map_err(ControlError::rejected)?;
     let placement = placement::Request {
         arch: version.guest().arch,
         cpu: least_cpu(&spec.hardware.cpu_model, version),
@@ -367,7 +373,7 @@ fn generated_name(random: &dyn Random) -> Result<VmName, Failure> {
     let mut name = String::new();
     let words = petname::Petnames::default();
     words.namer(2, "-").generate_into(&mut name, &mut StdRng::from_seed(draw(random)));
-    VmName::new(name).map_err(|_| Failure::Internal("the word list produced an invalid name"))
+    Ok(VmName::new(name).map_err(|_| ControlError::Internal("the word list produced an invalid name"))?)
 }
 
 /// The answer to a repeated request: the VM that the first request created, wherever it was placed.

@@ -1,24 +1,17 @@
 //! Creates a VM from the disk files of another hypervisor.
 
 use super::{
-    candidates::{self, Need},
     import_firmware::FirmwareVolumes,
     place,
-    propose::{self, Author, Done},
-    vm_change::{shown, vm_of, within_limits},
+    vm_change::{shown, within_limits},
     vm_create::choose_platform,
     vm_with_disks, windows,
 };
-use crate::{
-    app::App,
-    caller::Caller,
-    ports::{DiskBlock, DiskBlocks, StorageError, draw},
-    problem::Failure,
-};
+use crate::{app::App, caller::Caller, problem::Failure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use std::net::Ipv4Addr;
 use std::{
     collections::BTreeMap,
+    net::Ipv4Addr,
     sync::{Arc, Mutex},
 };
 use waifud_api::{
@@ -27,6 +20,12 @@ use waifud_api::{
 };
 use waifud_common::mutex::lock;
 use waifud_consensus::state::VmBrief;
+use waifud_control::{
+    error::ControlError,
+    placement::candidates::{self, Need},
+    ports::{DiskBlock, DiskBlocks, StorageError, draw},
+    propose::{self, Author, Done, vm_of},
+};
 use waifud_model::{
     change,
     command::{Command, CreateVm},
@@ -64,11 +63,11 @@ pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<wir
 /// Chooses a node, and checks everything that does not depend on the content of the files.
 pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Result<Plan, Failure> {
     // A missing quorum is better reported before the upload than after it.
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     // An older node would refuse the request when it is passed on.
     let mut spec = spec_of(import)?;
     let needed = if import.local_clock || import.start_order.is_some() { level::THIRD } else { level::SECOND };
-    app.consensus.check_level(needed.max(settings::level_of(&spec))).map_err(Failure::Propose)?;
+    app.consensus.check_level(needed.max(settings::level_of(&spec))).map_err(ControlError::Propose)?;
     spec.hardware.one_socket = app.consensus.check_level(level::THIRD).is_ok();
     windows::spell_zone(app, &mut spec.hardware.time_zone)?;
     if import.local_clock && spec.hardware.time_zone.is_none() {
@@ -82,7 +81,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         candidates::all(app, &spec, Need { starts: !import.stopped, ..Need::default() }).await?;
     let decision = place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
         .await
-        .map_err(Failure::Refused)?;
+        .map_err(ControlError::Refused)?;
     let node = decision.node;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == node) {
         choose_platform(&mut spec.hardware, &import.cpu_model, None, chosen, &Platform::common(&nodes));
@@ -101,7 +100,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&tried)).await?;
     within_limits(app, caller, create.id, None, create.spec.clone()).await?;
     let owner = app.consensus.read(move |view| view.node(node)).await?;
-    let owner = owner.ok_or(Failure::Internal("the chosen node is gone"))?;
+    let owner = owner.ok_or(ControlError::Internal("the chosen node is gone"))?;
     Ok(Plan { create, owner, placement: place::wire(&decision) })
 }
 
@@ -117,7 +116,7 @@ async fn put_in_order(app: &App, caller: &Caller, spec: &mut VmSpec, place: u32)
     spec.start_after = earlier.pop_last().into_iter().flat_map(|(_, names)| names).take(change::AFTER_MAX).collect();
     let labels = spec.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
     let labels: BTreeMap<_, _> = labels.chain([(ORDER_LABEL.to_owned(), place.to_string())]).collect();
-    spec.labels = labels.try_into().map_err(|error| Failure::rejected(Reject::from(error)))?;
+    spec.labels = labels.try_into().map_err(|error| ControlError::rejected(Reject::from(error)))?;
     Ok(())
 }
 
@@ -151,7 +150,7 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
     let mut spec = VmSpec { labels: import.labels.clone(), hardware, ..plain };
     change::assign_pools(&mut spec, &Default::default())
         .and_then(|()| change::check(&spec))
-        .map_err(Failure::rejected)?;
+        .map_err(ControlError::rejected)?;
     Ok(spec)
 }
 
@@ -191,7 +190,7 @@ pub(crate) async fn run(
             Ok(imported) => imported,
             Err(cancelled) => app.storage.discard(planned.id).await.and(Err(cancelled.into())),
         };
-        imported.map_err(|error| Failure::Storage(planned.name.clone(), error))?;
+        imported.map_err(|error| ControlError::Storage(planned.name.clone(), error))?;
         Ok(Command::CreateVm(Box::new(create)))
     };
     vm_with_disks::create(app, author, &task, &planned, write_disks).await

@@ -8,14 +8,10 @@
 //!                 └──> VM of another node that answers ──> forwarded once
 //! ```
 
-use super::{
-    propose::{Author, Done},
-    vm_change::{about, checked, commit, find},
-};
+use super::vm_change::{about, checked, commit, find};
 use crate::{
     app::App,
     caller::Caller,
-    ports::PowerError,
     problem::Failure,
     request::{conditional::IfMatch, forward::HOPS, vm_ref::VmRef},
     view,
@@ -25,6 +21,11 @@ use http::{HeaderMap, Request, Response, header};
 use std::time::Duration;
 use waifud_api::{headers, paths, vm as wire};
 use waifud_consensus::ProposeError;
+use waifud_control::{
+    error::ControlError,
+    ports::PowerError,
+    propose::{Author, Done},
+};
 use waifud_model::{
     command::Command,
     observed::VmState,
@@ -76,11 +77,11 @@ pub(crate) async fn power(
         Ok(done) => Ok(Powered::Agreed(Box::new(done))),
         // With `Unknown`, the cluster may still agree later. The owner then learns that its change was made.
         Err(
-            failure @ Failure::Propose(
+            failure @ Failure::Control(ControlError::Propose(
                 ProposeError::NoQuorum { .. } | ProposeError::NoLeaderYet | ProposeError::Unknown,
-            ),
+            )),
         ) => {
-            let (vm, node) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
+            let (vm, node) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
             if vm.node == app.node {
                 alone(app, &vm, change, expect, failure).await?;
                 let shown = view::vm(&vm, node, &app.observed());

@@ -3,8 +3,7 @@
 use super::{
     answer::{vm_changed, with_warning},
     owner::WORK_WITHIN,
-    propose::{self, Author, expect},
-    vm_change::{shown, vm_of},
+    vm_change::shown,
 };
 use crate::{
     app::App,
@@ -22,6 +21,10 @@ use waifud_api::{
     headers::VM_ID,
     paths,
     problem::ProblemCode,
+};
+use waifud_control::{
+    error::ControlError,
+    propose::{self, Author, expect, vm_of},
 };
 use waifud_model::{command::Command, level, name::VmName, reject::Reject, vm::Vm};
 
@@ -48,7 +51,7 @@ pub(crate) async fn run(
     let Some(HostDisk { node, vm: Some(name), vm_id: id, .. }) = named.or_else(by_id).cloned() else {
         return Err(Failure::NotKept { name: wanted.name, silent });
     };
-    let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?;
+    let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(ControlError::Missing)?;
     if node.id != app.node {
         let mut path = path.to_owned();
         if app.observed().seen(node.id).is_none_or(|seen| seen.level.level < level::THIRD) {
@@ -57,7 +60,7 @@ pub(crate) async fn run(
                 let detail =
                     format!("{} runs a version that restores only the last {name}, under that name", node.name);
                 let remedy = format!("upgrade waifud on {}", node.name);
-                return Err(Failure::Conflict { code: ProblemCode::Invalid, detail, remedy });
+                return Err(ControlError::Conflict { code: ProblemCode::Invalid, detail, remedy }.into());
             }
             path = paths::vm(paths::VM_UNDELETE, &name);
         }
@@ -83,11 +86,12 @@ pub(crate) async fn run(
             let warning = warning.into_iter().chain(moved).reduce(|first, second| format!("{first}; {second}"));
             Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, &author.scope, done).await?)))
         }
-        Err(Reject::VmNameTaken { name, .. }) => Err(Failure::Conflict {
+        Err(Reject::VmNameTaken { name, .. }) => Err(ControlError::Conflict {
             code: ProblemCode::NameTaken,
             detail: format!("there is a VM \"{name}\" already"),
             remedy: format!("restore the deleted one under another name: waifuctl undelete {id} --as NAME"),
-        }),
-        Err(reject) => Err(propose::rejected(&app.consensus, &author.scope, reject).await),
+        }
+        .into()),
+        Err(reject) => Err(propose::rejected(&app.consensus, &author.scope, reject).await.into()),
     }
 }

@@ -3,15 +3,16 @@
 //! The owner writes the disks before the cluster records the VM, so the VM never exists without them. They are deleted
 //! again unless the cluster has recorded the VM, or may have.
 
-use super::{
-    propose::{self, Author, Done},
-    vm_change::{shown, vm_of},
-};
+use super::vm_change::shown;
 use crate::{app::App, problem::Failure};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waifud_api::vm as wire;
 use waifud_consensus::{Committed, ProposeError};
+use waifud_control::{
+    error::ControlError,
+    propose::{self, Author, Done, vm_of},
+};
 use waifud_model::{command::Command, vm::Vm};
 use waifud_tasks::Task;
 
@@ -34,20 +35,28 @@ pub(super) async fn create(
         let command = write_disks.await?;
         let deadline = Instant::now() + began.elapsed().max(QUORUM_WITHIN);
         let recorded = record(app, author, task, planned, command, deadline).await;
-        let created = recorded.and_then(|committed| propose::expect(committed, vm_of));
+        let created = recorded.and_then(|committed| Ok(propose::expect(committed, vm_of)?));
         let is_unused = match &created {
             // A repeated request gets the VM of the first one.
             Ok(done) => done.value.id != planned.id,
-            Err(Failure::Propose(error)) => !matches!(error, ProposeError::Unknown),
-            Err(failure) => matches!(failure, Failure::Rejected { .. } | Failure::Linearize(_) | Failure::Storage(..)),
+            Err(Failure::Control(ControlError::Propose(error))) => !matches!(error, ProposeError::Unknown),
+            Err(failure) => matches!(
+                failure,
+                Failure::Control(ControlError::Rejected { .. })
+                    | Failure::Control(ControlError::Linearize(_))
+                    | Failure::Control(ControlError::Storage(..))
+            ),
         };
         if is_unused {
-            app.storage.discard(planned.id).await.map_err(|error| Failure::Storage(planned.name.clone(), error))?;
+            app.storage
+                .discard(planned.id)
+                .await
+                .map_err(|error| ControlError::Storage(planned.name.clone(), error))?;
             task.log("deleted the new disks, because no VM uses them");
         }
         created
     };
-    shown(app, &author.scope, propose::as_task(task, work).await?).await
+    shown(app, &author.scope, as_task(task, work).await?).await
 }
 
 /// Proposes the VM, and tries again while there is no quorum. The request's key makes that safe.
@@ -62,20 +71,27 @@ async fn record(
     let mut may_be_recorded = false;
     loop {
         // A proposal to a leader that is gone has an unknown outcome, and the disks would have to stay.
-        let failure = match app.consensus.linearize(crate::LINEARIZE_WITHIN).await {
+        let failure = match app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await {
             Ok(_) => match author.propose(&app.consensus, command.clone()).await {
-                Err(failure @ Failure::Propose(_)) => failure,
-                decided => return decided,
+                Err(failure @ ControlError::Propose(_)) => failure,
+                decided => return Ok(decided?),
             },
-            Err(error) => Failure::Linearize(error),
+            Err(error) => ControlError::Linearize(error),
         };
-        may_be_recorded |= matches!(failure, Failure::Propose(ProposeError::Unknown));
+        may_be_recorded |= matches!(failure, ControlError::Propose(ProposeError::Unknown));
         task.log("the disks are complete; waiting for a quorum");
         let failure = match task.cancellable(sleep(PAUSE)).await {
             Ok(()) if Instant::now() < deadline => continue,
             Ok(()) => failure,
-            Err(cancelled) => Failure::Storage(planned.name.clone(), cancelled.into()),
+            Err(cancelled) => ControlError::Storage(planned.name.clone(), cancelled.into()),
         };
-        return Err(if may_be_recorded { Failure::Propose(ProposeError::Unknown) } else { failure });
+        return Err(if may_be_recorded { ControlError::Propose(ProposeError::Unknown).into() } else { failure.into() });
     }
+}
+
+/// Does the work of a task, and records its result in the words that the client gets.
+pub(crate) async fn as_task<T>(task: &Task, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let result = work.await;
+    task.end(result.as_ref().err().map(|failure| failure.problem().detail));
+    result
 }

@@ -1,6 +1,7 @@
 //! What a VM for Windows gets without asking for it.
 
 use crate::{app::App, problem::Failure};
+use waifud_control::error::ControlError;
 use waifud_model::{
     change::VmChange,
     hardware::{CardModel, DiskBus, Firmware, GuestOs, Hardware, TimeZone},
@@ -51,7 +52,7 @@ pub(super) fn complete_change(app: &App, has: &Hardware, change: &mut VmChange) 
 pub(super) fn spell_zone(app: &App, zone: &mut TimeZone) -> Result<(), Failure> {
     if !zone.is_none() {
         let why = || format!("there is no zone {zone}; timedatectl list-timezones lists them");
-        *zone = app.hardware.spell_zone(zone).ok_or_else(|| Failure::Field { field: "time_zone", why: why() })?;
+        *zone = app.hardware.spell_zone(zone).ok_or_else(|| ControlError::Field { field: "time_zone", why: why() })?;
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Problems for consoles that could not be opened.
 
-use crate::ports::ConsoleError;
 use http::StatusCode;
 use waifud_api::problem::{Problem, ProblemCode};
+use waifud_control::ports::ConsoleError;
 use waifud_model::name::{NodeName, VmName};
 
 /// The request is not a WebSocket handshake, but the path is for WebSockets.

@@ -6,7 +6,7 @@ use waifud_model::name::NodeName;
 
 /// The removal failed. `silent` are the names of the nodes that prevent it.
 pub(super) fn describe(node: &NodeName, error: &RemovalError, silent: &[NodeName]) -> Problem {
-    let silence = |error| super::consensus::propose(&error);
+    let silence = |error| waifud_control::error::consensus::propose(&error);
     match error {
         RemovalError::Blocked { .. } => blocked(node, silent),
         RemovalError::Late => Problem::new(

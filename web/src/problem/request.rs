@@ -2,7 +2,8 @@
 
 use super::Failure;
 use http::StatusCode;
-use waifud_api::problem::{FieldError, Problem, ProblemCode};
+use waifud_api::problem::{Problem, ProblemCode};
+use waifud_control::error::{fields, unprocessable};
 
 /// How many characters of a client's own text are repeated in an answer.
 const ECHO: usize = 200;
@@ -39,11 +40,6 @@ pub(super) fn describe(failure: &Failure) -> Problem {
         Failure::Syntax(why) => Problem::new(ProblemCode::Invalid, format!("the body is not JSON: {}", cut(why))),
         Failure::Shape(why) => {
             unprocessable(Problem::new(ProblemCode::Invalid, format!("the body is not valid: {}", cut(why))))
-        }
-        Failure::Fields { errors, is_syntax: true } => fields("", errors),
-        Failure::Fields { errors, is_syntax: false } => unprocessable(fields("", errors)),
-        Failure::Field { field, why } => {
-            Problem::new(ProblemCode::Invalid, format!("{field}: {why}")).with_field(*field, why.as_str())
         }
         Failure::Document { field, why, remedy } => {
             let problem = Problem::new(ProblemCode::Invalid, format!("{field}: {why}"));
@@ -83,13 +79,6 @@ pub(super) fn describe(failure: &Failure) -> Problem {
     }
 }
 
-/// Names all wrong fields, after an introduction.
-fn fields(introduction: &str, errors: &[FieldError]) -> Problem {
-    let listed: Vec<String> = errors.iter().map(|error| format!("{}: {}", error.field, error.message)).collect();
-    let detail = format!("{introduction}{}", listed.join("; "));
-    Problem { errors: errors.to_vec(), ..Problem::new(ProblemCode::Invalid, detail) }
-}
-
 /// The beginning of all messages about queries.
 const INVALID_QUERY: &str = "the query is not valid: ";
 
@@ -102,11 +91,6 @@ fn query(why: &str) -> Problem {
         Some((name, why)) if is_name(name) => problem.with_field(name, why),
         _ => problem,
     }
-}
-
-/// The body can be parsed, but its content is invalid.
-fn unprocessable(problem: Problem) -> Problem {
-    Problem { status: StatusCode::UNPROCESSABLE_ENTITY.as_u16(), ..problem }
 }
 
 /// An error of a library that does not write problem documents. The status is kept, and the text becomes the detail.

@@ -23,6 +23,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, h
 use serde::Serialize;
 use std::{fmt, time::Duration};
 use waifud_consensus::Handle;
+use waifud_control::error::ControlError;
 use waifud_model::{
     digest::Blake3,
     ids::{Generation, VmId},
@@ -104,7 +105,7 @@ pub(crate) struct Revision(String);
 impl Revision {
     /// Computes the revision of the desired state. `wanted` must not contain observations.
     pub(crate) fn of(wanted: &impl Serialize) -> Result<Self, Failure> {
-        let json = serde_json::to_vec(wanted).map_err(|_| Failure::Internal("a revision cannot be written"))?;
+        let json = serde_json::to_vec(wanted).map_err(|_| ControlError::Internal("a revision cannot be written"))?;
         // The letter distinguishes it from a generation.
         Ok(Self(format!("r{}", short(&json))))
     }
@@ -144,7 +145,7 @@ impl IfRevision {
         if self.0.is_none() {
             return Ok(());
         }
-        consensus.linearize(CATCH_UP).await.map(drop).map_err(Failure::Linearize)
+        Ok(consensus.linearize(CATCH_UP).await.map(drop).map_err(ControlError::Linearize)?)
     }
 
     /// Refuses the request if the object has changed since the client read it.
@@ -228,7 +229,7 @@ pub(crate) async fn layer(request: Request, next: Next) -> Response {
     if !parts.headers.contains_key(header::ETAG) {
         // These answers are already in memory, so they need no size limit.
         let Ok(bytes) = to_bytes(body, usize::MAX).await else {
-            return Failure::Internal("an answer is incomplete").into_response();
+            return Failure::from(ControlError::Internal("an answer is incomplete")).into_response();
         };
         match parts.extensions.remove::<Shown>() {
             Some(Shown(desired)) if wants_generation => tag(&mut parts.headers, self::desired(&desired)),

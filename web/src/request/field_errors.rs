@@ -13,6 +13,7 @@ use utoipa::{
 };
 use waifud_api::problem::FieldError;
 use waifud_common::nearest::nearest;
+use waifud_control::error::ControlError;
 
 /// An answer lists at most this many mistakes. Each one costs another pass over the body.
 const MISTAKES_MAX: usize = 16;
@@ -51,7 +52,7 @@ pub(crate) fn parse<T: DeserializeOwned + PartialSchema>(bytes: &[u8]) -> Result
         return Err(Failure::Shape(plain(&message(&error))));
     }
     errors.truncate(MISTAKES_MAX);
-    Err(Failure::Fields { errors, is_syntax })
+    Err(ControlError::Fields { errors, is_syntax }.into())
 }
 
 /// Adds the mistakes that are left in `value` to those in `found`. Removes the wrong fields.
@@ -255,7 +256,7 @@ mod tests {
 
     fn wrong(json: &str) -> Vec<String> {
         match parse::<Body>(json.as_bytes()).unwrap_err() {
-            Failure::Fields { errors, .. } => {
+            Failure::Control(ControlError::Fields { errors, .. }) => {
                 errors.into_iter().map(|error| format!("{}: {}", error.field, error.message)).collect()
             }
             other => vec![other.to_string()],
@@ -302,9 +303,12 @@ mod tests {
     #[test]
     fn wrong_types_keep_their_status() {
         let read = |json: &str| parse::<Body>(json.as_bytes()).unwrap_err();
-        assert!(matches!(read(r#"{"name":1}"#), Failure::Fields { is_syntax: false, .. }));
+        assert!(matches!(read(r#"{"name":1}"#), Failure::Control(ControlError::Fields { is_syntax: false, .. })));
         // serde_json calls this a syntax error, so released servers answered 400.
-        assert!(matches!(read(r#"{"name":"a","key":"b","power":5}"#), Failure::Fields { is_syntax: true, .. }));
+        assert!(matches!(
+            read(r#"{"name":"a","key":"b","power":5}"#),
+            Failure::Control(ControlError::Fields { is_syntax: true, .. })
+        ));
         for broken in ["{", r#"{"name":"a","key":"b"} x"#, ""] {
             assert!(matches!(read(broken), Failure::Syntax(_)), "{broken}");
         }

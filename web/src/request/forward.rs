@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use waifud_api::headers::{IDEMPOTENCY_KEY, PLANNED, VM_ID};
+use waifud_control::error::ControlError;
 use waifud_model::{ids::NodeId, node::Node};
 
 /// The header of a forwarded request.
@@ -44,7 +45,7 @@ pub(crate) async fn at_node(
     within: Duration,
 ) -> Result<Response<Body>, Failure> {
     let request = Request::builder().method(method).uri(path).body(Body::empty());
-    send_to(app, caller, node, request.map_err(|_| Failure::Internal("a path is invalid"))?, headers, within).await
+    send_to(app, caller, node, request.map_err(|_| ControlError::Internal("a path is invalid"))?, headers, within).await
 }
 
 /// Like [`at_node`], for a request that may have a body. `headers` are those of the client's request.

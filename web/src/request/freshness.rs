@@ -6,11 +6,7 @@
 //! longer than a second.
 
 use crate::{
-    app::{
-        App,
-        quorum_status::{self, QuorumStatus},
-        takeover,
-    },
+    app::{App, takeover},
     problem::Failure,
 };
 use axum::{
@@ -21,6 +17,10 @@ use axum::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::Duration;
 use waifud_api::headers::{AGE, APPLIED, CONSISTENCY, INDEX, NODE, STALE, WARNING};
+use waifud_control::{
+    error::ControlError,
+    view::quorum_status::{self, QuorumStatus},
+};
 
 const CATCH_UP: Duration = Duration::from_secs(1);
 
@@ -90,7 +90,7 @@ async fn meet(app: &App, demand: Demand) -> Result<(), Failure> {
         return Err(Failure::Behind { wanted, applied: app.consensus.applied().borrow().index });
     }
     if demand.linearizable {
-        app.consensus.linearize(CATCH_UP).await.map_err(Failure::Linearize)?;
+        app.consensus.linearize(CATCH_UP).await.map_err(ControlError::Linearize)?;
     }
     Ok(())
 }

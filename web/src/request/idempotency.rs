@@ -5,11 +5,7 @@
 //! remembered here, because a retry may arrive at another node.
 
 use super::merge_patch::{self, MergePatch};
-use crate::{
-    app::App,
-    ports::{Random, draw},
-    problem::Failure,
-};
+use crate::{app::App, problem::Failure};
 use axum::{
     body::Bytes,
     extract::{FromRequest, FromRequestParts, Request, rejection::BytesRejection},
@@ -19,6 +15,7 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 use utoipa::PartialSchema;
 use waifud_api::vm::{StatedDefaults, VmCreate};
+use waifud_control::ports::{Random, draw};
 use waifud_model::{
     command::{Origin, RequestKey},
     digest::Blake3,

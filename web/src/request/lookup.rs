@@ -3,6 +3,7 @@
 use crate::{app::App, problem::Failure};
 use std::time::Duration;
 use waifud_consensus::state::{ReadError, View};
+use waifud_control::error::ControlError;
 
 /// How long a lookup may wait before it reports that an object does not exist.
 const CATCH_UP: Duration = Duration::from_millis(500);
@@ -12,7 +13,7 @@ pub(crate) async fn look_up_newest<T: Send + 'static>(
     app: &App,
     read: impl FnOnce(&View<'_>) -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, Failure> {
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     Ok(app.consensus.read(read).await?)
 }
 

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use utoipa::PartialSchema;
 use waifud_api::{node::NodeUpdate, problem::FieldError, vm_change::VmUpdate};
+use waifud_control::error::ControlError;
 use waifud_model::{
     labels::{LabelPatch, Labels},
     vm_setting_names,
@@ -93,10 +94,10 @@ pub(crate) fn parse<T: MergePatch>(bytes: &[u8]) -> Result<(T, bool), Failure> {
     let explicit = Value::Object(fields).to_string();
     match field_errors::parse(explicit.as_bytes()) {
         Ok(changes) if refused.is_empty() => Ok((changes, removes_labels)),
-        Ok(_) => Err(Failure::Fields { errors: refused, is_syntax: false }),
-        Err(Failure::Fields { mut errors, is_syntax }) => {
+        Ok(_) => Err(ControlError::Fields { errors: refused, is_syntax: false }.into()),
+        Err(Failure::Control(ControlError::Fields { mut errors, is_syntax })) => {
             errors.append(&mut refused);
-            Err(Failure::Fields { errors, is_syntax })
+            Err(ControlError::Fields { errors, is_syntax }.into())
         }
         Err(other) => Err(other),
     }
@@ -131,7 +132,7 @@ mod tests {
         assert!(parse::<VmUpdate>(br#"{"labels":null}"#).unwrap().1);
         assert!(!parse::<VmUpdate>(br#"{"labels":{"a":null}}"#).unwrap().1);
         let refused = parse::<VmUpdate>(br#"{"cpus":null,"disks":null,"memory":true}"#).unwrap_err();
-        let Failure::Fields { errors, .. } = refused else { panic!("{refused:?}") };
+        let Failure::Control(ControlError::Fields { errors, .. }) = refused else { panic!("{refused:?}") };
         assert_eq!(errors.iter().map(|error| error.field.as_str()).collect::<Vec<_>>(), ["memory", "cpus", "disks"]);
     }
 }

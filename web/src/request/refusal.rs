@@ -20,6 +20,7 @@ use std::{
     time::Duration,
 };
 use waifud_common::mutex::lock;
+use waifud_control::error::ControlError;
 
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -45,7 +46,7 @@ pub(crate) async fn confirm_after(State(app): State<App>, request: Request, next
         return response;
     }
     if let Err(error) = app.consensus.linearize(CONFIRMED_WITHIN).await {
-        return Failure::Linearize(error).into_response();
+        return Failure::from(ControlError::Linearize(error)).into_response();
     }
     if app.consensus.applied().borrow().index == before {
         return response;
@@ -62,7 +63,7 @@ pub(crate) async fn confirm_before(State(app): State<App>, request: Request, nex
     let confirmed = app.consensus.linearize(CONFIRMED_WITHIN).await;
     let response = next.run(request).await;
     match confirmed {
-        Err(error) if is_doubtful(&response) => Failure::Linearize(error).into_response(),
+        Err(error) if is_doubtful(&response) => Failure::from(ControlError::Linearize(error)).into_response(),
         _ => response,
     }
 }

@@ -1,9 +1,9 @@
 //! Reads the body of a request as a stream, which fails if the client pauses too long.
 
-use crate::ports::Upload;
 use axum::body::Body;
 use futures::{StreamExt as _, stream};
 use std::{io, time::Duration};
+use waifud_control::ports::Upload;
 
 /// How long an upload may pause. Its total time is not limited.
 const CHUNK_WITHIN: Duration = Duration::from_secs(30);

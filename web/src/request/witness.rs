@@ -9,6 +9,7 @@ use axum::{
 };
 use http::{HeaderValue, Method, header};
 use waifud_api::{paths, problem::ProblemCode};
+use waifud_control::error::ControlError;
 
 /// Tells the host to answer as if the client had asked it, so that it may forward the request once more.
 const FROM_WITNESS: &str = "waifu-from-witness";
@@ -33,11 +34,12 @@ pub(crate) async fn layer(State(app): State<App>, mut request: Request, next: Ne
         Some(host) => host,
         None if hosts.is_empty() || removed.is_some() => return Ok(next.run(request).await),
         None => {
-            return Err(Failure::Conflict {
+            return Err(ControlError::Conflict {
                 code: ProblemCode::NodeUnreachable,
                 detail: format!("{} is a witness, and no host answers that could do this", app.name),
                 remedy: "switch a host on; waifuctl node list shows them".to_owned(),
-            });
+            }
+            .into());
         }
     };
 

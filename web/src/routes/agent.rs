@@ -16,7 +16,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, stream, stream::BoxStream};
+use futures::{
+    Stream, StreamExt as _,
+    stream::{self, BoxStream},
+};
 use http::{StatusCode, header};
 use std::{io, time::Duration};
 use tokio::time::timeout;
@@ -25,6 +28,7 @@ use waifud_api::{
     headers::OCTET_STREAM,
     problem::Problem,
 };
+use waifud_control::error::ControlError;
 use waifud_model::{size::ByteSize, vm::Console};
 
 /// The largest request: the largest input in base64, and the largest arguments with escapes.
@@ -77,7 +81,8 @@ pub(super) async fn announce_shell(
     name: VmRef,
 ) -> Result<StatusCode, Failure> {
     let scope = caller.scope.clone();
-    let (vm, _) = look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
+    let (vm, _) =
+        look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?.map_err(ControlError::Missing)?;
     console_open::record(&app, &caller, &vm, Console::Ssh);
     Ok(StatusCode::NO_CONTENT)
 }

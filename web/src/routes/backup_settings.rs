@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::{Admin, Operator, WholeViewer},
     ops::{
-        Author, Done,
         answer::{changed, gone, uncached, with_warning},
         backup::{self, settings},
         owner::OwnerRequest,
@@ -29,6 +28,7 @@ use waifud_api::{
     },
     snapshot::Expiring,
 };
+use waifud_control::propose::Done;
 use waifud_model::name::TargetName;
 
 /// List the targets of backups.
@@ -50,7 +50,7 @@ pub(super) async fn set_target(
     Query(query): Query<BackupTargetQuery>,
     KeyedJson { key, body }: KeyedJson<BackupTargetSet>,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let work = async move |app| {
         let (done, warning) = settings::set_target(&app, &author, name, body, query).await?;
         Ok(with_warning(warning, changed(StatusCode::OK, done)))
@@ -67,7 +67,7 @@ pub(super) async fn remove_target(
     Path(name): Path<TargetName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    settings::remove_target(&app, &Author::new(caller, key), name).await.map(gone)
+    settings::remove_target(&app, &caller.author(key), name).await.map(gone)
 }
 
 /// Show the recovery sheet of a target, with all its secrets.
@@ -95,7 +95,7 @@ pub(super) async fn confirm(
     Path(name): Path<TargetName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, settings::confirm(&app, &Author::new(caller, key), name).await?))
+    Ok(changed(StatusCode::OK, settings::confirm(&app, &caller.author(key), name).await?))
 }
 
 /// List the backups of a target again, and free the space of deleted ones. This also happens once a day.
@@ -134,7 +134,7 @@ pub(super) async fn set_schedule(
     KeyedJson { key, body }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
     let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let done = settings::set_schedule(&app, &author, (vms.clone(), target.clone()), body).await?;
     Ok(with_warning(
         retention::warning(&app, &caller, vms, Kinds::Backups(target)).await,
@@ -176,7 +176,7 @@ pub(super) async fn set_notify(
     Query(query): Query<NotifyQuery>,
     KeyedJson { key, body }: KeyedJson<NotifySettings>,
 ) -> Result<Response, Failure> {
-    let done = settings::set_notify(&app, &Author::new(caller, key), body).await?;
+    let done = settings::set_notify(&app, &caller.author(key), body).await?;
     Ok(changed(StatusCode::OK, done.map(|settings| view::backup::notify(settings, query))))
 }
 

@@ -7,12 +7,10 @@ use crate::{
     caller::Caller,
     console::Reader,
     ops::{
-        Author, Done,
         answer::{changed, gone, uncached, with_warning},
         backup::{self, restore},
         owner::OwnerRequest,
     },
-    ports::Upload,
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -35,6 +33,7 @@ use waifud_api::{
     },
     headers::OCTET_STREAM,
 };
+use waifud_control::{ports::Upload, propose::Done};
 use waifud_model::digest::Sha256;
 
 /// List the backups, oldest first. No target is asked.
@@ -107,7 +106,7 @@ pub(super) async fn delete(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let found = backup::find_for(&app, &caller, id).await?;
-    let (done, warning) = backup::delete(&app, &Author::new(caller, key), found).await?;
+    let (done, warning) = backup::delete(&app, &caller.author(key), found).await?;
     Ok(with_warning(warning, gone(done)))
 }
 
@@ -121,7 +120,7 @@ pub(super) async fn keep(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let found = backup::find_for(&app, &caller, id).await?;
-    Ok(changed(StatusCode::OK, backup::keep(&app, &Author::new(caller, key), &found).await?))
+    Ok(changed(StatusCode::OK, backup::keep(&app, &caller.author(key), &found).await?))
 }
 
 /// Read and check all data of a backup, or boot it for a test. The answer comes when that is done.
@@ -170,7 +169,7 @@ pub(super) async fn restore(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let app = request.app.clone();
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     if let Some(done) = restore::replay(&app, &author).await? {
         return Ok(changed(StatusCode::CREATED, done));
     }

@@ -3,12 +3,7 @@
 use crate::{
     app::App,
     auth::roles::{Operator, Viewer},
-    catalog,
-    ops::{
-        Author,
-        answer::{changed, gone},
-        upstream::{change, locate},
-    },
+    ops::answer::{changed, gone},
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -25,6 +20,7 @@ use waifud_api::{
     catalog::{CatalogCheck, CatalogEntry, CatalogEntrySet, CheckQuery},
     problem::Problem,
 };
+use waifud_control::templates::{catalog, change, locate};
 use waifud_model::name::TemplateName;
 
 /// List the images that can be added by their name.
@@ -46,7 +42,7 @@ pub(super) async fn set(
     Path(name): Path<TemplateName>,
     KeyedJson { key, body }: KeyedJson<CatalogEntrySet>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, change::set_entry(&app, &Author::new(caller, key), name, body).await?))
+    Ok(changed(StatusCode::OK, change::set_entry(&app, &caller.author(key), name, body).await?))
 }
 
 /// Delete the cluster's own entries with this name. Templates stay.
@@ -59,7 +55,7 @@ pub(super) async fn delete(
     Path(name): Path<TemplateName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    change::delete_entry(&app, &Author::new(caller, key), name).await.map(gone)
+    Ok(change::delete_entry(&app, &caller.author(key), name).await.map(gone)?)
 }
 
 /// Ask the server of an entry for its checksum and the beginning of its image.

@@ -5,7 +5,6 @@ use crate::{
     app::App,
     auth::roles::{Admin, Operator, VmOperator},
     ops::{
-        Author,
         answer::{changed, tagged, uncached},
         cloud_init_set,
     },
@@ -26,6 +25,7 @@ use axum::{
 };
 use http::StatusCode;
 use waifud_api::cloud_init::{CloudDefaults, CloudInit, CloudInitQuery, CloudInitSaved};
+use waifud_control::error::ControlError;
 
 /// Show the cloud-init settings of a VM, including its user-data.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", operation_id = "show_cloud_init",
@@ -37,7 +37,7 @@ pub(super) async fn show(
     name: VmRef,
 ) -> Result<Response, Failure> {
     let found = look_up(&app, move |view| view::find_vm(view, &caller.scope, &name)).await?;
-    let (vm, _) = found.map_err(Failure::Missing)?;
+    let (vm, _) = found.map_err(ControlError::Missing)?;
     let shown = Json(view::cloud_init(vm.spec.cloud_init)).into_response();
     Ok(uncached(tagged(conditional::of_vm(vm.id, vm.generation), shown)))
 }
@@ -64,7 +64,7 @@ pub(super) async fn replace(
             cloud_init_set::preview(&app, &caller.scope, name, body, query.rerun, unchecked, expect).await?;
         return Ok(tagged(conditional::of_vm(id, checked.generation), Json(checked).into_response()));
     }
-    let author = Author::new(caller, key);
+    let author = caller.author(key);
     let done = cloud_init_set::set(&app, &author, name, body, query.rerun, unchecked, expect).await?;
     let (id, saved) = &done.value;
     Ok(tagged(conditional::of_vm(*id, saved.generation), changed(StatusCode::OK, done.map(|(_, saved)| saved))))
@@ -88,6 +88,6 @@ pub(super) async fn replace_defaults(
     expect: IfMatch,
     KeyedJson { key, body }: KeyedJson<CloudDefaults>,
 ) -> Result<Response, Failure> {
-    let done = cloud_init_set::set_defaults(&app, &Author::new(caller, key), body, expect).await?;
+    let done = cloud_init_set::set_defaults(&app, &caller.author(key), body, expect).await?;
     Ok(tagged(done.value.generation, changed(StatusCode::OK, done)))
 }

@@ -4,11 +4,9 @@ use crate::{
     app::App,
     auth::roles::{Admin, Viewer},
     ops::{
-        Author,
         answer::{changed, gone, part},
-        https_ca_change, join_token_create, level_raise, node_ca_replace, token_change,
+        https_ca_change, join_token_create, node_ca_replace, token_change,
     },
-    ports::finder::Finder,
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -32,6 +30,7 @@ use waifud_api::{
     token::{JoinToken, JoinTokenCreate, JoinTokenCreated},
 };
 use waifud_consensus::backup::Backup;
+use waifud_control::{error::ControlError, feature_level, ports::finder::Finder};
 use waifud_model::ids::TokenId;
 
 /// The allowed length of a backup's password, in characters.
@@ -58,9 +57,9 @@ pub(super) async fn find(
     KeyedJson { body, .. }: KeyedJson<NodeFind>,
 ) -> Result<Json<NodeFound>, Failure> {
     let found = finder.find(&body.address).await;
-    let (node, address) = found.map_err(|error| Failure::Field { field: "address", why: error.to_string() })?;
+    let (node, address) = found.map_err(|error| ControlError::Field { field: "address", why: error.to_string() })?;
     let record = app.consensus.read(move |view| view.node(node)).await?;
-    let name = record.ok_or(Failure::Internal("a node that answered is not in the state"))?.name;
+    let name = record.ok_or(ControlError::Internal("a node that answered is not in the state"))?.name;
     Ok(Json(NodeFound { name, address }))
 }
 
@@ -76,7 +75,7 @@ pub(super) async fn upgrade(
     Query(query): Query<UpgradeQuery>,
     Keyed(key): Keyed,
 ) -> Result<Json<ClusterUpgrade>, Failure> {
-    level_raise::run(&app, &Author::new(caller, key), query.dry_run).await.map(Json)
+    Ok(feature_level::run(&app, &caller.author(key), query.dry_run).await.map(Json)?)
 }
 
 /// Generate the CA that will replace the one for HTTPS.
@@ -90,7 +89,7 @@ pub(super) async fn add_https_ca(
     State(app): State<App>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = https_ca_change::add(&app, &Author::new(caller, key)).await?;
+    let done = https_ca_change::add(&app, &caller.author(key)).await?;
     Ok(changed(StatusCode::OK, done))
 }
 
@@ -104,7 +103,7 @@ pub(super) async fn retire_https_ca(
     State(app): State<App>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = https_ca_change::retire(&app, &Author::new(caller, key)).await?;
+    let done = https_ca_change::retire(&app, &caller.author(key)).await?;
     Ok(changed(StatusCode::OK, done))
 }
 
@@ -118,7 +117,7 @@ pub(super) async fn replace_node_ca(
     State(app): State<App>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    node_ca_replace::run(&app, &Author::new(caller, key)).await.map(gone)
+    node_ca_replace::run(&app, &caller.author(key)).await.map(gone)
 }
 
 /// Back up the cluster's state in one encrypted file.
@@ -135,7 +134,7 @@ pub(super) async fn backup(
 ) -> Result<Response, Failure> {
     if !PASSWORD.contains(&password.chars().count()) {
         let why = format!("it must have {} to {} characters", PASSWORD.start(), PASSWORD.end());
-        return Err(Failure::Field { field: "password", why });
+        return Err(ControlError::Field { field: "password", why }.into());
     }
     // Without a quorum there is nothing newer to wait for.
     if let Err(error) = app.consensus.linearize(NEWEST_WITHIN).await {
@@ -173,7 +172,7 @@ pub(super) async fn create_join_token(
     State(app): State<App>,
     KeyedJson { key, body }: KeyedJson<JoinTokenCreate>,
 ) -> Result<Response, Failure> {
-    let done = join_token_create::run(&app, &Author::new(caller, key), body).await?;
+    let done = join_token_create::run(&app, &caller.author(key), body).await?;
     Ok(changed(StatusCode::CREATED, done))
 }
 
@@ -186,5 +185,5 @@ pub(super) async fn revoke_join_token(
     Path(id): Path<TokenId>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    token_change::revoke_join(&app, &Author::new(caller, key), id).await.map(gone)
+    token_change::revoke_join(&app, &caller.author(key), id).await.map(gone)
 }

@@ -1,11 +1,11 @@
 //! `/metrics?cluster=true`: the metrics of all nodes in one text, for a monitoring system that knows only one address.
 //!
-//! Other nodes are asked through the [`Forwarder`](crate::ports::Forwarder) and have one second to answer. Each sample
+//! Other nodes are asked through the [`Forwarder`](crate::forwarder::Forwarder) and have one second to answer. Each sample
 //! gets the label `node`, metric families are merged as OpenMetrics requires, and `waifud_up` says which members
 //! answered. What describes the whole cluster is reported once. A node that is silent or has another version does not
 //! affect the metrics of the others.
 
-use crate::{app::App, caller::Caller, ports::ForwardError};
+use crate::{app::App, caller::Caller, forwarder::ForwardError};
 use axum::body::{Body, to_bytes};
 use futures::future::join_all;
 use http::{Request, StatusCode};

@@ -5,8 +5,6 @@ use crate::{
     auth::roles::VmOperator,
     console::{self, HYPERVISOR_WITHIN, Place, Reader, pass_on},
     ops::console_open,
-    ports::ConsoleError,
-    ports::Viewer,
     problem::Failure,
     request::{extract::Query, vm_ref::VmRef},
 };
@@ -20,6 +18,10 @@ use http::header;
 use waifud_api::{
     console::{ConsoleQuery, LOG_OFFSET, LogsQuery, VNC_PROTOCOL},
     problem::Problem,
+};
+use waifud_control::{
+    error::ControlError,
+    ports::{ConsoleError, Viewer},
 };
 use waifud_model::{name::VmName, vm::Console};
 
@@ -100,10 +102,14 @@ pub(super) async fn logs(
     request: Request,
 ) -> Result<Response, Failure> {
     if query.from.is_some() && (query.tail.is_some() || query.previous) {
-        return Err(Failure::Field { field: "from", why: "not together with tail or previous".to_owned() });
+        return Err(ControlError::Field { field: "from", why: "not together with tail or previous".to_owned() }.into());
     }
     if query.previous && query.follow {
-        return Err(Failure::Field { field: "previous", why: "not together with follow: it does not grow".to_owned() });
+        return Err(ControlError::Field {
+            field: "previous",
+            why: "not together with follow: it does not grow".to_owned(),
+        }
+        .into());
     }
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {

@@ -4,7 +4,7 @@ use super::domains::path_of;
 use crate::{
     app::App,
     auth::roles::Admin,
-    ops::{Author, node_change},
+    ops::node_change,
     problem::Failure,
     request::{
         conditional::IfRevision,
@@ -26,6 +26,7 @@ use waifud_api::{
     node::Node,
     problem::ProblemCode,
 };
+use waifud_control::error::ControlError;
 use waifud_model::{
     command::Command,
     host::HostCommand,
@@ -35,11 +36,16 @@ use waifud_model::{
 
 async fn find_host(app: &App, name: NodeName) -> Result<waifud_model::node::Node, Failure> {
     // Older nodes do not know these routes.
-    app.consensus.check_level(level::THIRD).map_err(Failure::Propose)?;
-    let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
+    app.consensus.check_level(level::THIRD).map_err(ControlError::Propose)?;
+    let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?;
     if node.is_witness() {
         let detail = format!("{} is a witness, which runs no VMs", node.name);
-        return Err(Failure::Conflict { code: ProblemCode::Invalid, detail, remedy: "choose another node".to_owned() });
+        return Err(ControlError::Conflict {
+            code: ProblemCode::Invalid,
+            detail,
+            remedy: "choose another node".to_owned(),
+        }
+        .into());
     }
     Ok(node)
 }
@@ -78,21 +84,22 @@ pub(super) async fn add(
         return at_node(&app, &caller, &node, Method::POST, path_of(&uri), &headers, WHILE_ALIVE).await;
     }
     // The checks need the node's newest names.
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let host = find_host(&app, name.clone()).await?.host;
     let (old, may_replace) = (host.devices.get(&device).cloned(), choice.replace);
-    let source = app.hardware.choose(host, device.clone(), choice).await.map_err(|(code, why)| Failure::Conflict {
-        code,
-        detail: format!("{name} cannot give that to a VM: {why}"),
-        remedy: format!("waifuctl device scan {name}"),
-    })?;
+    let source =
+        app.hardware.choose(host, device.clone(), choice).await.map_err(|(code, why)| ControlError::Conflict {
+            code,
+            detail: format!("{name} cannot give that to a VM: {why}"),
+            remedy: format!("waifuctl device scan {name}"),
+        })?;
     if let Some(old) = old.filter(|old| *old != source && !may_replace) {
         let detail = format!("{name} has a device {device} already: {old}");
         let remedy = "choose another name, or put this one in its place with --replace".to_owned();
-        return Err(Failure::Conflict { code: ProblemCode::NameTaken, detail, remedy });
+        return Err(ControlError::Conflict { code: ProblemCode::NameTaken, detail, remedy }.into());
     }
     let command = |node| Command::Host(HostCommand::AddDevice(node, device, source));
-    let done = node_change::change(&app, &Author::new(caller, key), name, IfRevision::ANY, command).await?;
+    let done = node_change::change(&app, &caller.author(key), name, IfRevision::ANY, command).await?;
     Ok(super::nodes::node_changed(done))
 }
 
@@ -106,6 +113,6 @@ pub(super) async fn remove(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let command = |node| Command::Host(HostCommand::RemoveDevice(node, device));
-    let done = node_change::change(&app, &Author::new(caller, key), name, IfRevision::ANY, command).await?;
+    let done = node_change::change(&app, &caller.author(key), name, IfRevision::ANY, command).await?;
     Ok(super::nodes::node_changed(done))
 }

@@ -4,9 +4,7 @@ use super::backups::attachment;
 use crate::{
     app::App,
     auth::roles::{Admin, Operator, Viewer, WholeViewer},
-    ops::{
-        Author, answer::vm_changed, disk_attach, disk_delete, disk_export, owner::OwnerRequest, vm_adopt, vm_undelete,
-    },
+    ops::{answer::vm_changed, disk_attach, disk_delete, disk_export, owner::OwnerRequest, vm_adopt, vm_undelete},
     problem::Failure,
     request::{
         extract::{Pair, Query},
@@ -22,6 +20,7 @@ use waifud_api::{
     disk::{AttachQuery, DiskCopyQuery, ExportQuery, HostDisks, UndeleteQuery, Unrecorded},
     vm::Vm,
 };
+use waifud_control::error::ControlError;
 use waifud_model::{level, name::NodeName, reject::Reject};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
@@ -33,7 +32,7 @@ pub(super) async fn list(
     headers: HeaderMap,
 ) -> Result<Json<HostDisks>, Failure> {
     if !caller.scope.is_whole() {
-        return Err(Failure::rejected(Reject::VmsOnly));
+        return Err(ControlError::rejected(Reject::VmsOnly).into());
     }
     let found = if headers.contains_key(HOPS) {
         HostDisks { disks: view::own_disks(&app).await?, silent: Vec::new() }
@@ -55,7 +54,7 @@ pub(super) async fn delete(
     headers: HeaderMap,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    disk_delete::run(&app, &Author::new(caller.clone(), key), &caller, disk, (uri.path(), &headers)).await
+    disk_delete::run(&app, &caller.author(key), &caller, disk, (uri.path(), &headers)).await
 }
 
 /// Attach a disk that no VM uses to a VM on the same node.
@@ -72,7 +71,7 @@ pub(super) async fn attach(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let path = uri.path_and_query().map_or_else(|| uri.path(), |path| path.as_str());
-    disk_attach::run(&app, &Author::new(caller.clone(), key), &caller, disk, query, (path, &headers)).await
+    disk_attach::run(&app, &caller.author(key), &caller, disk, query, (path, &headers)).await
 }
 
 /// Download a disk of a VM or of its snapshot as one file. The audit trail records that.
@@ -85,7 +84,7 @@ pub(super) async fn export_of_vm(
     name: VmRef,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Failure> {
-    request.app.consensus.check_level(level::FOURTH).map_err(Failure::Propose)?;
+    request.app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let who = caller.clone();
     let work =
         async move |app, vm| disk_export::of_vm(&app, &who, &vm, &query).await.map(|file| attachment(&app, who, file));
@@ -102,7 +101,7 @@ pub(super) async fn export(
     Pair((node, file)): Pair<NodeName, String>,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Failure> {
-    request.app.consensus.check_level(level::FOURTH).map_err(Failure::Propose)?;
+    request.app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let who = caller.clone();
     let work = async move |app| {
         disk_export::of_unclaimed(&app, &who, &file, &query).await.map(|file| attachment(&app, who, file))
@@ -121,8 +120,8 @@ pub(super) async fn copy(
     Query(query): Query<DiskCopyQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    request.app.consensus.check_level(level::FOURTH).map_err(Failure::Propose)?;
-    let author = Author::new(caller.clone(), key);
+    request.app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
+    let author = caller.author(key);
     let who = caller.clone();
     let work = async move |app| {
         Ok(vm_changed(StatusCode::CREATED, disk_export::to_vm(&app, &who, &author, &file, query).await?))
@@ -145,7 +144,7 @@ pub(super) async fn undelete(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let path = uri.path_and_query().map_or_else(|| uri.path(), |path| path.as_str());
-    vm_undelete::run(&app, &Author::new(caller.clone(), key), &caller, (name, query.to), (path, headers)).await
+    vm_undelete::run(&app, &caller.author(key), &caller, (name, query.to), (path, headers)).await
 }
 
 /// List what nodes have of VMs that the cluster's state lacks, because an older state was put back.
@@ -164,5 +163,5 @@ pub(super) async fn adopt(
     name: VmRef,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(StatusCode::OK, vm_adopt::run(&app, &Author::new(caller, key), name).await?))
+    Ok(vm_changed(StatusCode::OK, vm_adopt::run(&app, &caller.author(key), name).await?))
 }

@@ -5,7 +5,7 @@ use crate::{
     app::App,
     auth::roles::{Admin, Viewer},
     caller::Caller,
-    ops::{backup, misplaced, owner::OwnerRequest, retention, upstream::refresh},
+    ops::{backup, owner::OwnerRequest, retention},
     problem::Failure,
     request::{
         extract::{Pair, Path},
@@ -27,6 +27,7 @@ use waifud_api::{
     paths,
     problem::{Problem, ProblemCode},
 };
+use waifud_control::{error::ControlError, placement::misplaced, templates::refresh};
 use waifud_model::{name::NodeName, node::Node, token::Role};
 
 /// How long the other node may take. It checks libvirt, Redis and name resolution in parallel, for at most two
@@ -46,7 +47,7 @@ pub(super) async fn report(
     Path(name): Path<NodeName>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
+    let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?;
     if record.id == app.node {
         let findings = examine(&app, &caller, &record).await?;
         let version = app.version.to_owned();
@@ -70,11 +71,11 @@ pub(super) async fn acknowledge(
     let who = caller.clone();
     let work = async move |app: App| {
         let me = app.node;
-        let record = app.consensus.read(move |view| view.node(me)).await?.ok_or(Failure::Removed)?;
+        let record = app.consensus.read(move |view| view.node(me)).await?.ok_or(ControlError::Removed)?;
         let mut found = examine(&app, &who, &record).await?;
         found.retain(|finding| finding.verdict == Verdict::Warning && finding.name() == check);
         if found.is_empty() {
-            return Err(Failure::Field { field: "check", why: format!("{} has no such warning", app.name) });
+            return Err(ControlError::Field { field: "check", why: format!("{} has no such warning", app.name) }.into());
         }
         replace(&app, &check, found).await
     };
@@ -91,7 +92,7 @@ pub(super) async fn unacknowledge(
     _: Keyed,
 ) -> Result<Response, Failure> {
     if check.contains(',') {
-        return Err(Failure::Field { field: "check", why: "must name one check".to_owned() });
+        return Err(ControlError::Field { field: "check", why: "must name one check".to_owned() }.into());
     }
     request.answer_on(&caller, Some(name), async move |app| replace(&app, &check, Vec::new()).await).await
 }
@@ -101,7 +102,7 @@ async fn replace(app: &App, check: &str, findings: Vec<Finding>) -> Result<Respo
     let mut all = acknowledged(app).await;
     all.retain(|(other, _)| other != check);
     all.extend(findings.into_iter().map(|finding| (finding.name(), without_amounts(&finding.seen))));
-    app.doctor.acknowledge(all).await.map_err(|error| Failure::Conflict {
+    app.doctor.acknowledge(all).await.map_err(|error| ControlError::Conflict {
         code: ProblemCode::Internal,
         detail: format!("{} could not store that: {error}", app.name),
         remedy: "waifuctl doctor".to_owned(),

@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::{Admin, Operator},
     ops::{
-        Author,
         answer::{changed, vm_changed},
         domains,
         owner::OwnerRequest,
@@ -31,6 +30,7 @@ use waifud_api::{
     vm::Vm,
     vm_change::DryRunQuery,
 };
+use waifud_control::error::ControlError;
 use waifud_model::{
     level,
     name::{DiskName, NodeName},
@@ -39,8 +39,8 @@ use waifud_model::{
 
 async fn find_node(app: &App, name: NodeName) -> Result<Node, Failure> {
     // Older nodes do not know these routes.
-    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
-    look_up(app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)
+    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
+    Ok(look_up(app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?)
 }
 
 /// List the libvirt domains of a node that are no VMs, and what their import would do.
@@ -81,7 +81,7 @@ pub(super) async fn import(
         return at_node(&app, &caller, &node, Method::POST, path_of(&uri), &headers, WHILE_ALIVE).await;
     }
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::CREATED };
-    Ok(vm_changed(status, domains::import(&app, &Author::new(caller, key), &node, &uuid, query).await?))
+    Ok(vm_changed(status, domains::import(&app, &caller.author(key), &node, &uuid, query).await?))
 }
 
 /// Give a VM back to plain libvirt.
@@ -98,7 +98,7 @@ pub(super) async fn release(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let status = if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     let work = async move |app, vm| Ok(changed(status, domains::release(&app, &author, vm, expect, dry_run).await?));
     request.answer(&caller, name, work).await
@@ -117,7 +117,7 @@ pub(super) async fn detach(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(StatusCode::OK, domains::detach(&app, &Author::new(caller, key), disk, expect).await?))
+    Ok(vm_changed(StatusCode::OK, domains::detach(&app, &caller.author(key), disk, expect).await?))
 }
 
 pub(super) fn path_of(uri: &Uri) -> String {

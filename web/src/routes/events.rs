@@ -5,7 +5,7 @@ use crate::{
     app::App,
     auth::roles::{Admin, Viewer},
     caller::Caller,
-    problem::{Failure, Missing},
+    problem::Failure,
     request::extract::{ObjectPath, Query},
     view::{self, DocumentAccess, EventNames},
 };
@@ -25,6 +25,7 @@ use waifud_api::{
     history::{AuditEntry, AuditQuery, History, HistoryQuery},
     schema,
 };
+use waifud_control::error::{ControlError, Missing};
 
 /// How often a comment is sent while nothing else is, so that proxies and sleeping laptops do not consider the stream
 /// dead. Released clients rely on it.
@@ -62,7 +63,7 @@ fn limited(limit: Option<u32>) -> Result<u32, Failure> {
     if (1..=EventsQuery::MAX_LIMIT).contains(&limit) {
         return Ok(limit);
     }
-    Err(Failure::Field { field: "limit", why: format!("1 to {}", EventsQuery::MAX_LIMIT) })
+    Err(ControlError::Field { field: "limit", why: format!("1 to {}", EventsQuery::MAX_LIMIT) }.into())
 }
 
 async fn stream(app: &App, caller: Caller, query: EventsQuery, headers: &HeaderMap) -> Result<Response, Failure> {
@@ -113,7 +114,7 @@ pub(super) async fn history(
     let limit = limited(query.limit)?;
     let wanted = object.clone();
     let found = app.consensus.read(move |view| view::history(view, &caller, &wanted, query.before, limit)).await?;
-    found.map(Json).ok_or(Failure::Missing(Missing::Past { object }))
+    found.map(Json).ok_or(ControlError::Missing(Missing::Past { object }).into())
 }
 
 /// Show the audit log: the commands of people and their programs, oldest first.

@@ -2,7 +2,7 @@
 
 use super::cluster_metrics;
 use crate::{
-    app::{App, exposition::Exposition, metrics, quorum_status},
+    app::{App, exposition::Exposition, metrics},
     auth::roles::Viewer,
     problem::{self, Failure},
     request::extract::Query,
@@ -17,6 +17,7 @@ use http::{HeaderMap, StatusCode, header};
 use std::sync::Arc;
 use waifud_api::{metrics::MetricsQuery, problem::Problem};
 use waifud_consensus::ProposeError;
+use waifud_control::{error::ControlError, view::quorum_status};
 
 /// How many log entries a ready node may be behind its leader. A busy cluster commits about this many between two
 /// rounds of gossip.
@@ -52,22 +53,22 @@ async fn missing(app: &App) -> Vec<(&'static str, Failure)> {
     let status = app.consensus.status().borrow().clone();
     let mut missing = Vec::new();
     if let Some(why) = &status.halted {
-        missing.push(("state", Failure::Propose(ProposeError::Halted(why.clone()))));
+        missing.push(("state", ControlError::Propose(ProposeError::Halted(why.clone())).into()));
     }
     match app.consensus.read(|view| view.cluster()).await {
         Ok(Some(_)) => {}
         // The other checks make no sense for a node that is in no cluster.
-        Ok(None) => return vec![("cluster", Failure::NotInitialised)],
+        Ok(None) => return vec![("cluster", ControlError::NotInitialised.into())],
         Err(error) => missing.push(("state", error.into())),
     }
     let observed = app.observed();
     let quorum_status = quorum_status::of(&status, &observed, app.clock.now());
     let (alive, voters) = (quorum_status.alive, quorum_status.voters);
     if alive * 2 <= voters {
-        missing.push(("quorum", Failure::Propose(ProposeError::NoQuorum { alive, voters })));
+        missing.push(("quorum", ControlError::Propose(ProposeError::NoQuorum { alive, voters }).into()));
     }
     match status.leader.filter(|_| quorum_status.quorum) {
-        None => missing.push(("leader", Failure::Propose(ProposeError::NoLeaderYet))),
+        None => missing.push(("leader", ControlError::Propose(ProposeError::NoLeaderYet).into())),
         // The leader's last reported index is a little old, so this check is never too strict.
         Some(leader) => {
             let wanted = observed.seen(leader).and_then(|leader| leader.applied).unwrap_or(0);
@@ -93,8 +94,8 @@ pub(super) async fn numbers(
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Failure> {
     let gauges = view::gauges(&app, &list, &caller.scope).await?;
-    let mut text =
-        metrics::render(&app.metrics, &gauges).map_err(|_| Failure::Internal("the metrics could not be written"))?;
+    let mut text = metrics::render(&app.metrics, &gauges)
+        .map_err(|_| ControlError::Internal("the metrics could not be written"))?;
     if query.cluster {
         let nodes = app.consensus.read(|view| view.nodes()).await?;
         let members: Vec<_> = nodes.into_iter().map(|node| (node.id, node.name)).collect();

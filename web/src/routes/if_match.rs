@@ -2,15 +2,17 @@
 
 use crate::{
     app::App,
-    problem::FOREIGN_TAG,
     problem::Failure,
-    request::conditional::{CATCH_UP, IfMatch, desired, if_match, vm_in},
-    request::vm_ref::VmRef,
+    request::{
+        conditional::{CATCH_UP, IfMatch, desired, if_match, vm_in},
+        vm_ref::VmRef,
+    },
     view::find_vm,
 };
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use waifud_api::headers::VM_ID;
+use waifud_control::error::FOREIGN_TAG;
 use waifud_model::{
     ids::{Generation, VmId},
     scope::Scope,

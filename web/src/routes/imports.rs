@@ -4,8 +4,7 @@ use super::templates::is_bytes;
 use crate::{
     app::{App, request_id},
     auth::roles::Operator,
-    ops::{Author, answer::vm_changed, vm_import},
-    ports::{DiskBlock, DiskBlocks, Upload},
+    ops::{answer::vm_changed, vm_import},
     problem::Failure,
     request::{
         forward::{HOPS, WHILE_ALIVE, send_to},
@@ -37,6 +36,7 @@ use waifud_api::{
     paths,
     vm::Vm,
 };
+use waifud_control::ports::{DiskBlock, DiskBlocks, Upload};
 
 type Reader = StreamReader<Upload, Bytes>;
 
@@ -76,7 +76,7 @@ pub(super) async fn import(
     // Two requests count as the same one if they describe the same VM.
     let key =
         idempotency::seal(app.random.as_ref(), app.clock.now(), &parts.method, &parts.uri, &parts.headers, &line)?;
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     if let Some(done) = vm_import::replay(&app, &author).await? {
         return Ok(vm_changed(StatusCode::CREATED, done));
     }

@@ -5,7 +5,6 @@ use crate::{
     app::App,
     auth::roles::{Admin, VmOperator},
     ops::{
-        Author,
         answer::{changed, vm_changed},
         migration, node_change,
         owner::OwnerRequest,
@@ -15,7 +14,7 @@ use crate::{
         conditional::{IfMatch, IfRevision},
         extract::{Path, Query},
         idempotency::Keyed,
-        planned::Planned,
+        planned::{PlannedHeader, with_planned},
         vm_ref::VmRef,
     },
 };
@@ -26,6 +25,7 @@ use waifud_api::{
     node::Node,
     vm::Vm,
 };
+use waifud_control::error::ControlError;
 use waifud_model::{level, migration::Evacuation, name::NodeName};
 
 /// Move a VM to another node, with its disks, snapshots and address.
@@ -40,18 +40,19 @@ pub(super) async fn migrate(
     request: OwnerRequest,
     name: VmRef,
     Query(query): Query<MigrateQuery>,
-    planned: Planned,
+    planned: PlannedHeader,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     // Older nodes do not know this route.
-    request.app.consensus.check_level(level::THIRD).map_err(Failure::Propose)?;
-    let author = Author::new(caller.clone(), key);
+    request.app.consensus.check_level(level::THIRD).map_err(ControlError::Propose)?;
+    let author = caller.author(key);
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     let work = async move |app, vm| {
         let mut planned = planned.only_if(query.dry_run);
         let done = migration::run(&app, &author, &vm, &query, expect, &mut planned).await?;
-        Ok(planned.only_if(query.dry_run).added_to(changed(status, done)))
+        let answer = changed(status, done);
+        Ok(if query.dry_run { with_planned(&planned, answer) } else { answer })
     };
     request.answer_while_moving(&caller, name, work).await
 }
@@ -69,7 +70,7 @@ pub(super) async fn cancel(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(StatusCode::ACCEPTED, migration::cancel(&app, &Author::new(caller, key), name, expect).await?))
+    Ok(vm_changed(StatusCode::ACCEPTED, migration::cancel(&app, &caller.author(key), name, expect).await?))
 }
 
 /// Empty a node: it is cordoned, and moves its VMs away one after the other.
@@ -87,7 +88,7 @@ pub(super) async fn evacuate(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let evacuation = Some(Evacuation { restart, at_shutdown, only_automatic });
-    node_change::evacuate(&app, &Author::new(caller, key), name, evacuation, expect).await.map(node_changed)
+    node_change::evacuate(&app, &caller.author(key), name, evacuation, expect).await.map(node_changed)
 }
 
 /// Restore an emptied node: it is uncordoned, and the VMs that left it return.
@@ -101,5 +102,5 @@ pub(super) async fn restore(
     expect: IfRevision,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    node_change::evacuate(&app, &Author::new(caller, key), name, None, expect).await.map(node_changed)
+    node_change::evacuate(&app, &caller.author(key), name, None, expect).await.map(node_changed)
 }

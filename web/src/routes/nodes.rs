@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::{Admin, Viewer},
     ops::{
-        Author, Done,
         answer::{changed, gone, part, shown, tagged},
         node_change,
     },
@@ -29,6 +28,7 @@ use waifud_api::{
     page::{Page, PageQuery},
     problem::Problem,
 };
+use waifud_control::propose::Done;
 use waifud_model::name::NodeName;
 
 /// List the nodes, by name.
@@ -81,7 +81,7 @@ pub(super) async fn remove(
         node_change::preview_remove(&app, name, query.force, expect).await?;
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    node_change::remove(&app, &Author::new(caller, key), name, query.force, expect).await.map(gone)
+    node_change::remove(&app, &caller.author(key), name, query.force, expect).await.map(gone)
 }
 
 /// Change the labels of a node. Labels that the request does not name stay as they are.
@@ -105,7 +105,7 @@ pub(super) async fn update(
             body.labels = without(&node.labels);
         }
     }
-    let done = node_change::update(&app, &Author::new(caller, key), name, body, expect).await?;
+    let done = node_change::update(&app, &caller.author(key), name, body, expect).await?;
     Ok(node_changed(done))
 }
 
@@ -119,7 +119,7 @@ pub(super) async fn cordon(
     expect: IfRevision,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = node_change::cordon(&app, &Author::new(caller, key), name, true, expect).await?;
+    let done = node_change::cordon(&app, &caller.author(key), name, true, expect).await?;
     Ok(node_changed(done))
 }
 
@@ -133,6 +133,6 @@ pub(super) async fn uncordon(
     expect: IfRevision,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = node_change::cordon(&app, &Author::new(caller, key), name, false, expect).await?;
+    let done = node_change::cordon(&app, &caller.author(key), name, false, expect).await?;
     Ok(node_changed(done))
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::header;
 use std::sync::OnceLock;
 use utoipa::OpenApi;
+use waifud_control::error::ControlError;
 
 /// The parts of the document that are not paths.
 #[derive(Debug, OpenApi)]
@@ -52,6 +53,7 @@ fn render(app: &App) -> Option<Bytes> {
 
 pub(super) async fn serve(_: Viewer, State(app): State<App>) -> Result<impl IntoResponse, Failure> {
     let document = waifud_tasks::spawn_blocking(move || RENDERED.get_or_init(|| render(&app)).clone()).await;
-    let document = document.ok().flatten().ok_or(Failure::Internal("the OpenAPI document could not be written"))?;
+    let document =
+        document.ok().flatten().ok_or(ControlError::Internal("the OpenAPI document could not be written"))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], document))
 }

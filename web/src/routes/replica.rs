@@ -4,14 +4,19 @@ use crate::{
     app::App,
     auth::roles::VmOperator,
     ops::{
-        Author,
         answer::{changed, vm_changed, with_warning},
         failover,
         owner::OwnerRequest,
         replica,
     },
     problem::Failure,
-    request::{conditional::IfMatch, extract::Query, idempotency::Keyed, planned::Planned, vm_ref::VmRef},
+    request::{
+        conditional::IfMatch,
+        extract::Query,
+        idempotency::Keyed,
+        planned::{PlannedHeader, with_planned},
+        vm_ref::VmRef,
+    },
 };
 use axum::{extract::State, response::Response};
 use http::StatusCode;
@@ -19,6 +24,7 @@ use waifud_api::{
     replica::{FailoverPlan, FailoverQuery, ReplicateQuery},
     vm::Vm,
 };
+use waifud_control::placement::planned::Planned;
 
 /// Keep a copy of a VM's disks and snapshots on another node, or change how often it is brought up to date.
 #[utoipa::path(put, path = "/api/v1/vms/{name}/replica", tag = "vms", operation_id = "replicate_vm",
@@ -29,15 +35,16 @@ pub(super) async fn set(
     State(app): State<App>,
     name: VmRef,
     Query(query): Query<ReplicateQuery>,
-    planned: Planned,
+    planned: PlannedHeader,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let dry_run = query.dry_run;
     let mut planned = planned.only_if(dry_run);
-    let done = replica::set(&app, &Author::new(caller, key), name, Some(query), expect, &mut planned).await?;
+    let done = replica::set(&app, &caller.author(key), name, Some(query), expect, &mut planned).await?;
     let warning = replica::spread_warning(&app, &done.value).await?;
-    Ok(planned.only_if(dry_run).added_to(with_warning(warning, vm_changed(StatusCode::OK, done))))
+    let answer = with_warning(warning, vm_changed(StatusCode::OK, done));
+    Ok(if dry_run { with_planned(&planned, answer) } else { answer })
 }
 
 /// Delete the replica of a VM.
@@ -53,7 +60,7 @@ pub(super) async fn delete(
 ) -> Result<Response, Failure> {
     Ok(vm_changed(
         StatusCode::OK,
-        replica::set(&app, &Author::new(caller, key), name, None, expect, &mut Planned::default()).await?,
+        replica::set(&app, &caller.author(key), name, None, expect, &mut Planned::default()).await?,
     ))
 }
 
@@ -68,11 +75,11 @@ pub(super) async fn fail_over(
     request: OwnerRequest,
     name: VmRef,
     Query(query): Query<FailoverQuery>,
-    planned: Planned,
+    planned: PlannedHeader,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let (app, author) = (request.app.clone(), Author::new(caller.clone(), key));
+    let (app, author) = (request.app.clone(), caller.author(key));
     if let Some(done) = failover::replay(&app, &author).await? {
         return Ok(changed(StatusCode::ACCEPTED, done));
     }
@@ -90,7 +97,7 @@ pub(super) async fn fail_over(
             done.value.obstacles = failover::obstacles(&app, &who, &vm, done.value.owner_answers && !is_forced).await;
             planned.migrate(&vm, app.node, &vm.spec);
         }
-        Ok(planned.added_to(changed(status, done)))
+        Ok(with_planned(&planned, changed(status, done)))
     };
     request.answer_on(&caller, Some(to), work).await
 }

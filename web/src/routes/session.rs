@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::{cookie, roles::Viewer},
     ops::{
-        Author,
         answer::{changed, warned},
         session,
     },
@@ -57,7 +56,7 @@ pub(super) async fn sign_in(
     responses((status = 204)))]
 pub(super) async fn sign_out(Viewer(caller): Viewer, State(app): State<App>, Keyed(key): Keyed) -> Response {
     let answer = (StatusCode::NO_CONTENT, cookie::header(None)).into_response();
-    match session::close(&app, &Author::new(caller, key)).await {
+    match session::close(&app, &caller.author(key)).await {
         Ok(()) => answer,
         Err(error) => warned(&format!("this browser is signed out, but its session was not revoked: {error}"), answer),
     }
@@ -73,5 +72,5 @@ pub(super) async fn create_link(
     State(app): State<App>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::CREATED, session::create_link(&app, &Author::new(caller, key)).await?))
+    Ok(changed(StatusCode::CREATED, session::create_link(&app, &caller.author(key)).await?))
 }

@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::{Operator, Viewer, VmOperator},
     ops::{
-        Author,
         answer::{changed, vm_changed, warned, with_warning},
         owner::OwnerRequest,
         retention::{self, Kinds},
@@ -30,6 +29,7 @@ use waifud_api::{
     vm::Vm,
     vm_change::DryRunQuery,
 };
+use waifud_control::error::failure_of;
 use waifud_model::name::{SnapshotName, TemplateName};
 
 /// Ceph may have to read every object of an image to measure it. The list is useful without the sizes too.
@@ -40,9 +40,7 @@ const SIZES_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
     params(("name" = String, Path)),
     responses((status = 200, body = VmDisks)))]
 pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
-    let work = async |app: App, vm| {
-        Ok(Json(app.storage.disks(&vm).await.map_err(snapshots::failure_of(&vm))?).into_response())
-    };
+    let work = async |app: App, vm| Ok(Json(app.storage.disks(&vm).await.map_err(failure_of(&vm))?).into_response());
     request.answer(&caller, name, work).await
 }
 
@@ -52,7 +50,7 @@ pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: V
     responses((status = 200, body = Vec<Snapshot>)))]
 pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let answer = request.answer(&caller, name, async |app, vm| {
-        let all = app.storage.snapshots(vm.id).await.map_err(snapshots::failure_of(&vm))?;
+        let all = app.storage.snapshots(vm.id).await.map_err(failure_of(&vm))?;
         let unlisted = app.storage.check_all_listed(vm.id).await.err();
         let warning = unlisted.map(|why| format!("some snapshots of {} are not listed: {why}", vm.name));
         let sizes = match tokio::time::timeout(SIZES_WITHIN, app.storage.snapshot_sizes(vm.id)).await {
@@ -81,7 +79,7 @@ pub(super) async fn create(
     Query(query): Query<SnapshotQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let work = async move |app, vm| {
         let (done, is_recorded) = snapshots::create(&app, &author, &vm, query.snapshot).await?;
         let response = changed(StatusCode::CREATED, done);
@@ -105,7 +103,7 @@ pub(super) async fn delete(
     Query(query): Query<DryRunQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let work = async move |app, vm| {
         Ok(changed(StatusCode::OK, snapshots::delete(&app, &author, &vm, snapshot, query.dry_run).await?))
     };
@@ -122,7 +120,7 @@ pub(super) async fn keep(
     VmPart((name, snapshot)): VmPart<SnapshotName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let work = async move |app, vm| Ok(changed(StatusCode::OK, snapshots::keep(&app, &author, &vm, snapshot).await?));
     request.answer(&caller, name, work).await
 }
@@ -138,7 +136,7 @@ pub(super) async fn note(
     Query(query): Query<NoteQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let work = async move |app, vm| {
         Ok(changed(StatusCode::OK, snapshots::note(&app, &author, &vm, snapshot, query.note).await?))
     };
@@ -159,7 +157,7 @@ pub(super) async fn restore(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = (!query.dry_run).then(|| Author::new(caller.clone(), key));
+    let author = (!query.dry_run).then(|| caller.author(key));
     let who = caller.clone();
     let work = async move |app, vm| {
         Ok(vm_changed(StatusCode::OK, snapshots::restore(&app, (&who, author), &vm, snapshot, expect).await?))
@@ -178,7 +176,7 @@ pub(super) async fn copy(
     Query(query): Query<CopyQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let who = caller.clone();
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::CREATED };
     let work = async move |app, vm| Ok(vm_changed(status, vm_copy::to_vm(&app, &who, &author, &vm, query).await?));
@@ -196,7 +194,7 @@ pub(super) async fn to_template(
     Query(FromVmQuery { vm, snapshot }): Query<FromVmQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     let work = async move |app, vm| {
         Ok(changed(StatusCode::CREATED, vm_copy::to_template(&app, &author, &vm, snapshot, name).await?))
     };
@@ -220,7 +218,7 @@ pub(super) async fn set_schedule(
     KeyedJson { key, body }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
     let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
-    let done = schedules::set(&app, &Author::new(caller.clone(), key), vms.clone(), body).await?;
+    let done = schedules::set(&app, &caller.author(key), vms.clone(), body).await?;
     Ok(with_warning(
         retention::warning(&app, &caller, Some(vms), Kinds::Snapshots).await,
         changed(StatusCode::OK, done),

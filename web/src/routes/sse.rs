@@ -14,7 +14,6 @@
 
 use crate::{
     app::App,
-    ports::{Clock, Observed},
     view::{self, DocumentAccess, EventNames, token::may_look},
 };
 use axum::response::sse::Event as Frame;
@@ -35,6 +34,7 @@ use waifud_consensus::{
     Applied, Handle,
     state::{self, EventQuery, View},
 };
+use waifud_control::ports::{Clock, Observed};
 use waifud_model::{
     command::Actor,
     event::EventPosition,

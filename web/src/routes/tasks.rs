@@ -3,8 +3,8 @@
 use crate::{
     app::App,
     auth::roles::{Operator, Viewer},
-    ops::{Author, Done, answer::gone, migration, owner::OwnerRequest, upstream::change},
-    problem::{Failure, Missing},
+    ops::{answer::gone, migration, owner::OwnerRequest},
+    problem::Failure,
     request::{
         extract::{Path, Query},
         idempotency::Keyed,
@@ -18,6 +18,11 @@ use axum::{
 use waifud_api::{
     headers::SILENT,
     task::{Task, TaskList, TasksQuery},
+};
+use waifud_control::{
+    error::{ControlError, Missing},
+    propose::Done,
+    templates::change,
 };
 use waifud_model::{command::Command, ids::TaskId};
 use waifud_tasks::Object;
@@ -47,7 +52,7 @@ pub(super) async fn show(
 ) -> Result<Response, Failure> {
     let query = TasksQuery { id: Some(id), ..TasksQuery::default() };
     let task = view::task::list(&request.app, &caller, query, request.is_forwarded()).await?.tasks.pop();
-    Ok(Json(task.ok_or(Failure::Missing(Missing::Task(id)))?).into_response())
+    Ok(Json(task.ok_or(ControlError::Missing(Missing::Task(id)))?).into_response())
 }
 
 /// Cancel a task.
@@ -60,7 +65,7 @@ pub(super) async fn cancel(
     Path(id): Path<TaskId>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     if let Some(done) = migration::cancel_task(&request.app, &author, id).await? {
         return Ok(gone(done));
     }
@@ -73,7 +78,7 @@ pub(super) async fn cancel(
         return Err(Failure::Silent { node, why: "the task may be there; no other node runs it".to_owned() });
     }
     let Some(node) = task.filter(|_| !is_claimed).and_then(|task| task.node.parse().ok()) else {
-        return change::cancel(&request.app, &author, id).await.map(gone);
+        return Ok(change::cancel(&request.app, &author, id).await.map(gone)?);
     };
     let work = async move |app: App| {
         if let Some((Object::Vm(vm), undo)) = app.tasks.undo(id) {

@@ -4,9 +4,8 @@ use crate::{
     app::{App, request_id::detached},
     auth::roles::{Operator, Viewer},
     ops::{
-        Author,
         answer::{changed, gone, part, shown},
-        template_add, template_change, template_delete, upstream,
+        template_change, template_delete,
     },
     problem::Failure,
     request::{
@@ -34,6 +33,7 @@ use waifud_api::{
         VersionUpload,
     },
 };
+use waifud_control::templates::{self, versions};
 use waifud_model::name::TemplateName;
 
 /// List the templates, by name, each with its versions.
@@ -72,7 +72,7 @@ pub(super) async fn update(
     expect: IfRevision,
     KeyedJson { key, body }: KeyedJson<VersionUpdate>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, template_change::run(&app, &Author::new(caller, key), name, body, expect).await?))
+    Ok(changed(StatusCode::OK, template_change::run(&app, &caller.author(key), name, body, expect).await?))
 }
 
 /// Delete a template, or one of its versions.
@@ -93,7 +93,7 @@ pub(super) async fn delete(
         template_delete::preview(&app, name, query.version, expect).await?;
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    template_delete::run(&app, &Author::new(caller, key), name, query.version, expect).await.map(gone)
+    template_delete::run(&app, &caller.author(key), name, query.version, expect).await.map(gone)
 }
 
 /// Add a version to a template.
@@ -124,14 +124,14 @@ pub(super) async fn add_version(
         if query != VersionUpload::default() && add.sha256.is_none() {
             return Err(Failure::Query("its parameters are for uploads; put them into the body".to_owned()));
         }
-        let author = Author::new(caller, seal(&bytes)?);
-        detached(async move { upstream::add::from_url(&app, &author, name, add).await }).await?
+        let author = caller.author(seal(&bytes)?);
+        detached(async move { Ok(templates::add::from_url(&app, &author, name, add).await?) }).await?
     } else if is_bytes(&parts.headers) {
         // The image is not hashed a second time for the key. Two uploads count as the same request if their target and
         // checksum are equal.
-        let author = Author::new(caller, seal(b"")?);
+        let author = caller.author(seal(b"")?);
         let file_name = parts.headers.get(FILE_NAME).and_then(|name| name.to_str().ok()).unwrap_or_default();
-        template_add::upload(&app, &author, name, upload(body), file_name.to_owned(), query).await?
+        versions::upload(&app, &author, name, upload(body), file_name.to_owned(), query).await?
     } else {
         return Err(Failure::MediaType { wanted: "application/octet-stream or application/json" });
     };
@@ -149,7 +149,7 @@ pub(super) async fn from_catalog(
     Path(name): Path<TemplateName>,
     KeyedJson { key, body }: KeyedJson<CatalogDownload>,
 ) -> Result<Response, Failure> {
-    let work = async move { upstream::add::from_catalog(&app, &Author::new(caller, key), name, body).await };
+    let work = async move { Ok(templates::add::from_catalog(&app, &caller.author(key), name, body).await?) };
     Ok(changed(StatusCode::CREATED, detached(work).await?))
 }
 
@@ -164,7 +164,7 @@ pub(super) async fn refresh(
     Path(name): Path<TemplateName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let work = async move { upstream::refresh::run(&app, &Author::new(caller, key), name).await };
+    let work = async move { Ok(templates::refresh::run(&app, &caller.author(key), name).await?) };
     Ok(changed(StatusCode::OK, detached(work).await?))
 }
 
@@ -178,7 +178,7 @@ pub(super) async fn configure(
     Path(name): Path<TemplateName>,
     KeyedJson { key, body }: KeyedJson<TemplateSettings>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, upstream::change::configure(&app, &Author::new(caller, key), name, body).await?))
+    Ok(changed(StatusCode::OK, templates::change::configure(&app, &caller.author(key), name, body).await?))
 }
 
 pub(super) fn is_bytes(headers: &HeaderMap) -> bool {

@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::Admin,
     ops::{
-        Author,
         answer::{changed, gone, part, warned},
         token_change,
     },
@@ -45,7 +44,7 @@ pub(super) async fn create(
     State(app): State<App>,
     KeyedJson { key, body }: KeyedJson<LimitedTokenCreate>,
 ) -> Result<Response, Failure> {
-    let done = token_change::create(&app, &Author::new(caller, key), body).await?;
+    let done = token_change::create(&app, &caller.author(key), body).await?;
     Ok(changed(StatusCode::CREATED, done))
 }
 
@@ -61,7 +60,7 @@ pub(super) async fn revoke(
     Path(id): Path<TokenId>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let answer = token_change::revoke(&app, &Author::new(caller, key), id).await.map(gone)?;
+    let answer = token_change::revoke(&app, &caller.author(key), id).await.map(gone)?;
     // The token is revoked, whether the others can be listed or not.
     let absent = token_change::absent(&app).await.unwrap_or_default();
     if absent.is_empty() {

@@ -7,7 +7,6 @@ use crate::{
     auth::roles::Operator,
     caller::Caller,
     ops::vm_import,
-    ports::draw,
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -34,6 +33,7 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_common::mutex::lock;
+use waifud_control::{error::ControlError, ports::draw};
 use waifud_import::{Error, Machine, Plan};
 use waifud_model::{level, size::ByteSize};
 
@@ -56,7 +56,7 @@ pub(super) async fn add(
     if !is_bytes(request.headers()) {
         return Err(Failure::MediaType { wanted: OCTET_STREAM });
     }
-    let not_kept = |why: &dyn std::fmt::Display| Failure::Conflict {
+    let not_kept = |why: &dyn std::fmt::Display| ControlError::Conflict {
         code: ProblemCode::TooLarge,
         detail: format!("{} cannot keep {name}: {why}", app.name),
         remedy: "open the panel of another node, or use waifuctl import, which needs no copy of the file".to_owned(),
@@ -91,7 +91,7 @@ pub(super) async fn delete(
     Path(id): Path<String>,
     _: Keyed,
 ) -> Result<StatusCode, Failure> {
-    hex::decode(&id).map_err(|_| Failure::Field { field: "id", why: "is not the id of an upload".to_owned() })?;
+    hex::decode(&id).map_err(|_| ControlError::Field { field: "id", why: "is not the id of an upload".to_owned() })?;
     app.uploads.remove(&id, &caller.actor);
     Ok(StatusCode::NO_CONTENT)
 }
@@ -128,7 +128,7 @@ pub(super) async fn import(
     crate::app::request_id::detached(async move {
         let ids = body.uploads.clone();
         let (machine, plan) = read(&app, &caller, body).await?;
-        let line = serde_json::to_string(&plan.vm).map_err(|_| Failure::Internal("a plan is not JSON"))? + "\n";
+        let line = serde_json::to_string(&plan.vm).map_err(|_| ControlError::Internal("a plan is not JSON"))? + "\n";
         let damage = Arc::new(Damage::default());
         let blocks = waifud_import::blocks(Arc::new(machine), damage.clone());
         let mut request = Request::new(Body::from_stream(stream::iter([Ok(Bytes::from(line))]).chain(blocks)));
@@ -152,7 +152,7 @@ pub(super) async fn import(
 async fn read(app: &App, caller: &Caller, wanted: UploadImport) -> Result<(Machine, Plan), Failure> {
     let files: Option<_> = wanted.uploads.iter().map(|id| app.uploads.open(id, &caller.actor)).collect();
     let why = || "this node no longer has one of the files; upload them again".to_owned();
-    let files = files.ok_or_else(|| Failure::Field { field: "uploads", why: why() })?;
+    let files = files.ok_or_else(|| ControlError::Field { field: "uploads", why: why() })?;
     let read = waifud_tasks::spawn_blocking(move || {
         let mut machine = waifud_import::read_uploads(files, &wanted.without_disks)?;
         Plan::new(&mut machine, wanted.choices).map(|plan| (machine, plan))
@@ -185,9 +185,9 @@ fn refused(error: Error) -> Failure {
     let detail = without_options(error.to_string());
     match error {
         Error::Refused { remedy, .. } => {
-            Failure::Conflict { code: ProblemCode::BadImage, detail, remedy: without_options(remedy) }
+            ControlError::Conflict { code: ProblemCode::BadImage, detail, remedy: without_options(remedy) }.into()
         }
-        _ => Failure::Field { field: "choices", why: detail },
+        _ => ControlError::Field { field: "choices", why: detail }.into(),
     }
 }
 

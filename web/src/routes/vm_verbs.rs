@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::VmOperator,
     ops::{
-        Author,
         answer::{tagged, vm_changed, vm_unchanged, warned, with_warning},
         domains, references,
         retention::{self, Kinds},
@@ -68,7 +67,7 @@ pub(super) async fn update(
     }
     let mut warnings = references::warnings(&app, &caller.scope, &body).await?;
     let keeps_labels = body.labels == Default::default();
-    let done = vm_change::update(&app, &Author::new(caller.clone(), key), name, body, expect).await?;
+    let done = vm_change::update(&app, &caller.author(key), name, body, expect).await?;
     let vms = Some(ScheduleTarget::Vm(done.value.id));
     if !keeps_labels {
         warnings.extend(retention::warning(&app, &caller, vms, Kinds::Both).await);
@@ -101,7 +100,7 @@ pub(super) async fn delete(
         let warning = vm_change::why_final(&app, &vm).await?.filter(|_| !query.now);
         return Ok(with_warning(warning, vm_unchanged(vm)));
     }
-    let author = Author::new(caller, key);
+    let author = caller.author(key);
     let done = if query.disks {
         domains::delete_with_disks(&app, &author, name, expect).await?
     } else {
@@ -182,7 +181,7 @@ async fn power(
     Keyed(key): Keyed,
     change: PowerChange,
 ) -> Result<Response, Failure> {
-    let author = Author::new(caller.clone(), key);
+    let author = caller.author(key);
     Ok(match vm_power::power(&app, &author, &caller, &headers, name, change, expect).await? {
         Powered::Agreed(done) => vm_changed(StatusCode::OK, *done),
         Powered::Alone(vm) => warned(vm_power::ALONE, vm_unchanged(*vm)),
@@ -201,7 +200,7 @@ pub(super) async fn reboot(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = vm_change::reboot(&app, &Author::new(caller, key), name, query.grace, false, expect).await?;
+    let done = vm_change::reboot(&app, &caller.author(key), name, query.grace, false, expect).await?;
     Ok(vm_changed(StatusCode::OK, done))
 }
 
@@ -216,7 +215,7 @@ pub(super) async fn boot_cd(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = vm_change::reboot(&app, &Author::new(caller, key), name, query.grace, true, expect).await?;
+    let done = vm_change::reboot(&app, &caller.author(key), name, query.grace, true, expect).await?;
     Ok(vm_changed(StatusCode::OK, done))
 }
 
@@ -231,7 +230,7 @@ pub(super) async fn rename(
     expect: IfMatch,
     KeyedJson { key, body }: KeyedJson<VmRename>,
 ) -> Result<Response, Failure> {
-    let done = vm_change::rename(&app, &Author::new(caller, key), name, body.name, expect).await?;
+    let done = vm_change::rename(&app, &caller.author(key), name, body.name, expect).await?;
     Ok(vm_changed(StatusCode::OK, done))
 }
 
@@ -256,6 +255,6 @@ pub(super) async fn reinit(
         let shown = vm_unchanged(vm);
         return Ok(if is_available { shown } else { warned(vm_change::NO_IMAGE, shown) });
     }
-    let author = Author::new(caller, key);
+    let author = caller.author(key);
     Ok(vm_changed(StatusCode::OK, vm_change::reinit(&app, &author, name, query.template, expect).await?))
 }

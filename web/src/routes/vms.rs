@@ -4,7 +4,6 @@ use crate::{
     app::App,
     auth::roles::{Viewer, VmOperator},
     ops::{
-        Author,
         answer::{changed, located, part, shown, tagged},
         owner, vm_create,
     },
@@ -14,7 +13,7 @@ use crate::{
         extract::{Query, Unchecked},
         idempotency::{KeyedJson, KeyedVm},
         lookup::look_up,
-        planned::Planned,
+        planned::{PlannedHeader, with_planned},
         vm_ref::VmRef,
     },
     view::{self, VmList},
@@ -33,6 +32,7 @@ use waifud_api::{
     problem::Problem,
     vm::{PlacementPreview, Vm, VmCreate, VmCreateQuery, VmCreated, VmListQuery},
 };
+use waifud_control::error::ControlError;
 
 pub(super) fn filter_of(text: Option<String>) -> Result<Filter, Failure> {
     text.unwrap_or_default().parse().map_err(|error| Failure::Query(format!("filter: {error}")))
@@ -70,14 +70,14 @@ pub(super) async fn create(
     State(app): State<App>,
     Query(query): Query<VmCreateQuery>,
     unchecked: Unchecked,
-    mut planned: Planned,
+    PlannedHeader(mut planned): PlannedHeader,
     KeyedVm(KeyedJson { key, body }, stated): KeyedVm,
 ) -> Result<Response, Failure> {
     if query.dry_run {
         let preview = vm_create::preview(&app, &caller, (body, stated), unchecked, &mut planned).await?;
-        return Ok(planned.added_to(Json(preview).into_response()));
+        return Ok(with_planned(&planned, Json(preview).into_response()));
     }
-    let done = vm_create::run(&app, &Author::new(caller, key), (body, stated), unchecked).await?;
+    let done = vm_create::run(&app, &caller.author(key), (body, stated), unchecked).await?;
     let vm = &done.value.vm;
     let (path, tag) = (paths::vm(paths::VM, &vm.name), conditional::of_vm(vm.id, vm.generation));
     Ok(tagged(tag, located(&path, changed(StatusCode::CREATED, done))))
@@ -94,7 +94,7 @@ pub(super) async fn show(
 ) -> Result<Response, Failure> {
     let scope = caller.scope.clone();
     let found = look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?;
-    let (vm, node) = found.map_err(Failure::Missing)?;
+    let (vm, node) = found.map_err(ControlError::Missing)?;
     let mut vm_shown = view::vm(&vm, node, &app.observed());
     view::hide_document_digests(&app.consensus, &caller, &mut vm_shown).await?;
     owner::complete(&app, &caller, &headers, &vm, &mut vm_shown).await;

@@ -3,14 +3,14 @@
 //! A pure function of the members and of what this node knows about them.
 
 use super::diverged::{diverged, former_members};
-use crate::{
-    app::quorum_status::QuorumStatus,
-    ports::{NodeSeen, Observed},
-    problem::{self, AFTER_REMOVAL, REJOIN},
-};
 use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{cluster::Advice, time::Time};
 use waifud_consensus::Status;
+use waifud_control::{
+    error::{AFTER_REMOVAL, REJOIN},
+    ports::{NodeSeen, Observed},
+    view::quorum_status::QuorumStatus,
+};
 use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved, scope::Scope};
 
 /// The remedy for a node that has stopped taking part. The callers append how to restart it.
@@ -163,7 +163,7 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
     let (has, removal) = match vms {
         0 => ("it has no VMs".to_owned(), format!("waifuctl node remove {name}")),
         _ => {
-            let vms = problem::vms(vms);
+            let vms = waifud_control::error::vms(vms);
             let lost = if has_replicas { "the VMs that are still there" } else { &vms };
             let removal = format!("waifuctl node remove {name} --force, which gives up {lost} with all disks");
             (format!("it has {vms}, and what they do is not known"), removal)

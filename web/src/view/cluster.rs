@@ -1,14 +1,11 @@
 //! The status of the cluster as a whole, with advice.
 
 use super::advice::advice;
-use crate::{
-    app::{digest::DigestCache, quorum_status},
-    ports::Observed,
-    problem::Failure,
-};
+use crate::{app::digest::DigestCache, problem::Failure};
 use sha2::{Digest as _, Sha256};
 use waifud_api::cluster::{Advice, CaFingerprint, ClusterStatus, HttpsCas, Member};
 use waifud_consensus::{Handle, Status};
+use waifud_control::{error::ControlError, ports::Observed, view::quorum_status};
 use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node, scope::Scope, time::Timestamp};
 
 /// The cluster, as this node sees it.
@@ -22,7 +19,7 @@ pub(crate) async fn status(
     let (cluster, cas, nodes, reserved) = consensus
         .read(|view| Ok((view.cluster()?, view.https_cas()?, view.nodes()?, view.reserved_by_node()?)))
         .await?;
-    let cluster = cluster.ok_or(Failure::NotInitialised)?;
+    let cluster = cluster.ok_or(ControlError::NotInitialised)?;
     let status = consensus.status().borrow().clone();
     let quorum_status = quorum_status::of(&status, observed, now);
     let https = fingerprints(&cas)?;
@@ -47,9 +44,9 @@ pub(crate) async fn status(
         ca: https.current,
         cidr: cluster.cidr,
         answered_by: name(status.node).ok_or(if observed.removed {
-            Failure::Removed
+            ControlError::Removed
         } else {
-            Failure::NotInitialised
+            ControlError::NotInitialised
         })?,
         quorum: quorum_status.quorum,
         leader: status.leader.and_then(name),
@@ -68,7 +65,7 @@ pub(crate) async fn https_cas(consensus: &Handle) -> Result<HttpsCas, Failure> {
 
 fn fingerprints(cas: &[CertificateAuthority]) -> Result<HttpsCas, Failure> {
     let mut shown = cas.iter().map(|ca| CaFingerprint::of(Sha256::digest(&ca.certificate).into()));
-    Ok(HttpsCas { current: shown.next().ok_or(Failure::NotInitialised)?, next: shown.next() })
+    Ok(HttpsCas { current: shown.next().ok_or(ControlError::NotInitialised)?, next: shown.next() })
 }
 
 fn unused_https_ca() -> Advice {

@@ -1,12 +1,12 @@
 //! Advice for nodes whose copies of the state diverged because one took over without the other: which copy counts.
 
-use crate::{
-    app::takeover::other_history,
-    ports::{NodeSeen, Observed},
-    problem::REJOIN,
-};
+use crate::app::takeover::other_history;
 use waifud_api::cluster::Advice;
 use waifud_consensus::recover::takeovers;
+use waifud_control::{
+    error::REJOIN,
+    ports::{NodeSeen, Observed},
+};
 use waifud_model::{ids::NodeId, node::Node, scope::Scope};
 
 /// Each node whose history differs from that of `me`, with advice. VMs are named only to callers without a scope.

@@ -22,7 +22,7 @@ pub(crate) struct Names(BTreeMap<NodeId, NodeName>);
 
 impl Names {
     pub(crate) fn read(view: &View<'_>) -> Result<Self, ReadError> {
-        super::vm::node_names(view).map(Self)
+        waifud_control::view::vm::node_names(view).map(Self)
     }
 
     fn node(&self, id: NodeId) -> String {

@@ -2,17 +2,14 @@
 
 use super::list::VmList;
 use crate::{
-    app::{App, metrics::Gauges, quorum_status},
+    app::{App, metrics::Gauges},
     problem::Failure,
     view,
 };
 use std::collections::BTreeMap;
 use waifud_consensus::Role;
-use waifud_model::{
-    observed::VmState,
-    scope::Scope,
-    vm::{Desired, Phase, Vm},
-};
+use waifud_control::view::{quorum_status, vm::is_down};
+use waifud_model::{observed::VmState, scope::Scope};
 
 /// Counts VMs and nodes by state.
 ///
@@ -39,7 +36,7 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             ("alive", quorum_status.alive.into()),
             ("silent", (quorum_status.voters - quorum_status.alive).into()),
         ]),
-        host: crate::ports::HostReadings { pools: app.observer.pools(app.node), ..app.doctor.readings() },
+        host: waifud_control::ports::HostReadings { pools: app.observer.pools(app.node), ..app.doctor.readings() },
         backups: view::backup_status::own(app, scope).await?,
         periodic: app.periodic.last_rounds(),
         ..Gauges::default()
@@ -76,10 +73,4 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
         *gauges.nodes.entry(if heard { "alive" } else { "silent" }).or_default() += 1;
     }
     Ok(gauges)
-}
-
-/// True if the VM should run or be paused, and is neither. Nothing is claimed about a VM whose state is unknown.
-pub(crate) fn is_down(vm: &Vm, state: VmState) -> bool {
-    let wanted = vm.phase == Phase::Live && vm.desired != Desired::Stopped;
-    wanted && state != VmState::of(vm.desired) && state != VmState::Unknown
 }

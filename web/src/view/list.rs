@@ -10,12 +10,8 @@
 //! older than the index stored with it. Nothing that depends on the time may be cached here, and of the caller only
 //! whether it may read documents. After the first request the cache takes about 2 KiB of memory for each VM.
 
-use super::{
-    document_digests::DigestKey,
-    event::DocumentAccess,
-    vm::{merge_brief, node_names},
-};
-use crate::{caller::Caller, ports::Observed, problem::Failure, request::conditional::Whole};
+use super::{document_digests::DigestKey, event::DocumentAccess};
+use crate::{caller::Caller, problem::Failure, request::conditional::Whole};
 use bytes::Bytes;
 use serde::Serializer as _;
 use std::{collections::BTreeMap, sync::Arc};
@@ -28,6 +24,11 @@ use waifud_api::{
 use waifud_consensus::{
     Handle,
     state::{ReadError, View, VmBrief},
+};
+use waifud_control::{
+    error::ControlError,
+    ports::Observed,
+    view::vm::{merge_brief, node_names},
 };
 use waifud_model::{
     ids::NodeId,
@@ -101,7 +102,7 @@ impl VmList {
         }
         let mut json = Vec::new();
         let list = serde_json::Serializer::new(&mut json).collect_seq(records.shown(&observed, access));
-        list.map_err(|_| Failure::Internal("a list cannot be written"))?;
+        list.map_err(|_| ControlError::Internal("a list cannot be written"))?;
         let tag = Whole::of(&json);
         let json = Bytes::from(json);
         *written = Some((observed, json.clone(), tag.clone()));

@@ -5,14 +5,12 @@
 //! its VMs are shown as last reported, and marked as silent. Nothing here changes anything.
 
 mod advice;
-pub(crate) mod backup;
-pub(crate) mod backup_status;
-mod cloud_init;
 mod cluster;
 mod disks;
 mod diverged;
 mod document_digests;
 mod event;
+mod find_vm;
 mod gauges;
 mod history;
 mod list;
@@ -20,26 +18,22 @@ mod net;
 mod node;
 pub(crate) mod start_order;
 pub(crate) mod task;
-mod template;
+mod template_revision;
 pub(crate) mod token;
-mod vm;
 
-pub use backup::apply_document;
-pub(crate) use cloud_init::{defaults as cloud_defaults, settings as cloud_init};
 pub(crate) use cluster::{https_cas, status as cluster_status};
 pub(crate) use disks::{all as all_disks, own as own_disks};
 pub(crate) use document_digests::hide as hide_document_digests;
 pub(crate) use event::{DocumentAccess, Names as EventNames, actor_text, query as event_query, wire as event};
-pub(crate) use gauges::{gauges, is_down};
+pub(crate) use find_vm::find as find_vm;
+pub(crate) use gauges::gauges;
 pub(crate) use history::{audit, history};
 pub(crate) use list::VmList;
 pub(crate) use net::{net, peer as net_peer, peers as net_peers, revision as net_peer_revision};
-pub(crate) use node::{
-    find as find_node, limit_to_scope, list as nodes, one as node, panel_url, revision as node_revision,
-};
-pub(crate) use template::{
-    list as templates, one as template, resolve as resolve_template, revision as template_revision, stored_image,
-    version as template_version,
-};
+pub(crate) use node::{limit_to_scope, list as nodes, one as node, panel_url, revision as node_revision};
+pub(crate) use template_revision::{one as template, revision as template_revision};
 pub(crate) use token::{api_token, api_tokens, join_token, join_tokens};
-pub(crate) use vm::{find as find_vm, merge as vm, replica, status as vm_status};
+pub(crate) use waifud_control::view::{
+    backup, backup_status, cloud_defaults, cloud_init, find_node, resolve_template, stored_image, template_version,
+    templates, vm, vm_status,
+};

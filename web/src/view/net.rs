@@ -1,9 +1,6 @@
 //! The network: subnets, the nodes' mesh endpoints, and the peers (outside machines that may reach the guests).
 
-use crate::{
-    problem::{Failure, Missing},
-    request::conditional::Revision,
-};
+use crate::{problem::Failure, request::conditional::Revision};
 use std::net::{Ipv4Addr, SocketAddr};
 use waifud_api::net as wire;
 use waifud_cloudinit::instance::DOMAIN;
@@ -12,13 +9,14 @@ use waifud_consensus::{
     Handle,
     state::{ReadError, View},
 };
+use waifud_control::error::{ControlError, Missing};
 use waifud_model::{mesh::NetPeer, name::PeerName, network, node::Node, scope::Scope};
 
 pub(crate) async fn net(consensus: &Handle, scope: &Scope) -> Result<wire::Net, Failure> {
     let (cluster, nodes, mut foreign) =
         consensus.read(|view| Ok((view.cluster()?, view.hosts()?, view.foreign_addresses()?))).await?;
     foreign.retain(|_, _| scope.is_whole());
-    let cluster = cluster.ok_or(Failure::NotInitialised)?;
+    let cluster = cluster.ok_or(ControlError::NotInitialised)?;
     Ok(wire::Net {
         cidr: cluster.cidr,
         peers_subnet: network::peer_subnet(cluster.cidr, cluster.subnet_prefix),
@@ -49,7 +47,7 @@ pub(crate) async fn peers(consensus: &Handle) -> Result<Vec<wire::NetPeer>, Fail
 
 pub(crate) async fn peer(consensus: &Handle, name: PeerName) -> Result<wire::NetPeer, Failure> {
     let found = consensus.read(move |view| find_peer(view, &name)).await?;
-    found.map(Into::into).map_err(Failure::Missing)
+    Ok(found.map_err(ControlError::Missing)?.into())
 }
 
 /// The revision of a peer. A peer never changes, but another peer can later have its name.

@@ -1,18 +1,15 @@
 //! Nodes: the record, the capacity allocated to VMs, and the observed state.
 
-use crate::{
-    app::{App, quorum_status},
-    problem::{Failure, Missing},
-    request::conditional::Revision,
-};
-use waifud_api::device::Device;
-use waifud_api::node::{self as wire, Resources};
-use waifud_common::nearest::nearest;
+use crate::{app::App, problem::Failure, request::conditional::Revision};
+use waifud_api::{device::Device, node as wire, node::Resources};
 use waifud_consensus::state::{ReadError, View};
+use waifud_control::{
+    error::ControlError,
+    view::{find_node, quorum_status},
+};
 use waifud_model::{
     host::DeviceSource,
-    name::DeviceName,
-    name::NodeName,
+    name::{DeviceName, NodeName},
     node::{Node, Platform},
     placement::Reserved,
     scope::Scope,
@@ -27,26 +24,17 @@ pub(crate) async fn list(app: &App) -> Result<Vec<wire::Node>, Failure> {
 
 pub(crate) async fn one(app: &App, name: NodeName) -> Result<(wire::Node, Revision), Failure> {
     let owned = app.clone();
-    let read = app.consensus.read(move |view| match find(view, &name)? {
+    let read = app.consensus.read(move |view| match find_node(view, &name)? {
         Ok(node) => Ok(Ok((show(&owned, view, &node)?, node))),
         Err(missing) => Ok(Err(missing)),
     });
-    let (shown, node) = read.await?.map_err(Failure::Missing)?;
+    let (shown, node) = read.await?.map_err(ControlError::Missing)?;
     Ok((shown, revision(&node)?))
 }
 
 /// The revision of a node. It covers only desired state, not what the node reports about itself at every start.
 pub(crate) fn revision(node: &Node) -> Result<Revision, Failure> {
     Revision::of(&(node.id, node.cordoned, &node.labels))
-}
-
-/// Finds a node. If it does not exist, the error suggests the most similar name.
-pub(crate) fn find(view: &View<'_>, name: &NodeName) -> Result<Result<Node, Missing>, ReadError> {
-    if let Some(node) = view.node_by_name(name)? {
-        return Ok(Ok(node));
-    }
-    let similar = nearest(name.as_str(), view.nodes()?.into_iter().map(|node| node.name));
-    Ok(Err(Missing::Node { name: name.clone(), similar }))
 }
 
 /// Where browsers find a node's panel.

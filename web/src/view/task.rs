@@ -9,17 +9,9 @@ use waifud_api::{
     task::{Task, TaskLine, TaskList, TasksQuery},
 };
 use waifud_consensus::state::{ReadError, View};
-use waifud_model::{
-    backup::short_id,
-    scope::Scope,
-    template::{Claim, Progress},
-};
+use waifud_control::templates::holder::progress;
+use waifud_model::{backup::short_id, scope::Scope, template::Claim};
 use waifud_tasks::{Kind, Object, Outcome, Record};
-
-/// The progress that a live holder reports.
-pub(crate) fn progress(app: &App, claim: &Claim) -> Option<Progress> {
-    app.downloads.reported(claim.node, claim.id).filter(|_| app.observed().takes_part(claim.node))
-}
 
 /// The tasks that the caller may see, oldest first. With `here`, only those in this node's registry.
 pub(crate) async fn list(app: &App, caller: &Caller, query: TasksQuery, here: bool) -> Result<TaskList, Failure> {

@@ -12,6 +12,7 @@ use waifud_api::{
     problem::ProblemCode,
     vm::Vm,
 };
+use waifud_control::ports::AgentError;
 use waifud_model::{
     command::{Actor, Command},
     ids::Generation,
@@ -21,7 +22,7 @@ use waifud_model::{
     time::Timestamp,
     token::Role,
 };
-use waifud_web::{Caller, ports::AgentError};
+use waifud_web::Caller;
 
 /// Three nodes, with vm-0 on n1, vm-1 on n2 and vm-2 on n3.
 async fn start() -> Cluster {

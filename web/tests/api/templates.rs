@@ -5,13 +5,13 @@ use axum::body::Body;
 use expect_test::expect;
 use http::{Method, Request};
 use std::collections::BTreeSet;
+use waifud_control::ports::ImageCopies;
 use waifud_model::{
     command::{Actor, Command},
     digest::Blake3,
     name::TemplateName,
     template::{Source, TemplateVersion},
 };
-use waifud_web::ports::ImageCopies;
 
 #[tokio::test]
 async fn template_versions_can_be_added_and_deleted() {

@@ -7,8 +7,9 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt;
 use std::sync::Arc;
 use tower::ServiceExt;
+use waifud_control::ports::Clock;
 use waifud_model::{command::Actor, scope::Scope, time::Timestamp, token::Role};
-use waifud_web::{App, Parts, bearer, caller::Caller, ports::Clock, router};
+use waifud_web::{App, Parts, bearer, caller::Caller, router};
 
 #[tokio::test]
 async fn join_token_secret_is_shown_once() {
@@ -87,7 +88,9 @@ impl Clock for Behind {
 #[tokio::test]
 async fn tokens_can_be_created_after_the_clock_went_back() {
     let cluster = Cluster::start(1).await;
-    let app = App::new(Parts { clock: Arc::new(Behind), ..Parts::clone(&cluster.nodes[0].app) });
+    let control =
+        waifud_control::Parts { clock: Arc::new(Behind), ..waifud_control::Parts::clone(&cluster.nodes[0].app) };
+    let app = App::new(Parts { control: waifud_control::Control::new(control), ..Parts::clone(&cluster.nodes[0].app) });
     let caller = Caller { actor: Actor::Local { node: app.node, uid: 0 }, role: Role::Admin, scope: Scope::default() };
     for (path, body) in [
         ("/api/v1/cluster/join-tokens", r#"{"valid_seconds":60}"#),

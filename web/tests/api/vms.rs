@@ -4,6 +4,7 @@ use crate::fixture::{Cluster, DEADLINE, NOW, Node, delete, get, json};
 use expect_test::expect;
 use http::Method;
 use waifud_api::vm::{Fetching, LastError, Vm};
+use waifud_control::ports::OwnerDetails;
 use waifud_model::{
     ids::Generation,
     observed::{VmObservation, VmState},
@@ -11,7 +12,6 @@ use waifud_model::{
     time::Timestamp,
     vm::Desired,
 };
-use waifud_web::ports::OwnerDetails;
 
 const WEB_1: &str = r##"{"name":"web-1","template":"tiny","cpus":2,"memory":"1G","labels":{"env":"prod"},"user_data":"#cloud-config\npackages: [vim]\n"}"##;
 

@@ -12,6 +12,7 @@ use std::{fs::OpenOptions, io::Write as _, net::Ipv4Addr, path::PathBuf};
 use tokio::{io::DuplexStream, time::timeout};
 use waifud_api::console::{Replay, Size};
 use waifud_common::mutex::lock;
+use waifud_control::ports::ToViewer;
 use waifud_model::{
     hardware::{CpuModel, Firmware},
     ids::Generation,
@@ -20,7 +21,6 @@ use waifud_model::{
     template::ImageFormat,
     vm::Mac,
 };
-use waifud_web::ports::ToViewer;
 
 const SOON: Duration = Duration::from_secs(20);
 

@@ -8,7 +8,10 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use futures::{StreamExt as _, stream, stream::BoxStream};
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
 use std::{
     collections::BTreeMap,
     io,
@@ -18,9 +21,9 @@ use std::{
 use tokio::sync::mpsc;
 use waifud_api::agent::{ExecOutput, ExecRequest, GuestAgent};
 use waifud_common::mutex::lock;
+use waifud_control::ports::{AgentError as PortError, GuestAgents, NewFile};
 use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
-use waifud_web::ports::{AgentError as PortError, GuestAgents, NewFile};
 
 /// How long an answer about an agent is used again. An agent that hangs must not be asked for every viewer of its VM.
 const FRESH: Duration = Duration::from_secs(15);

@@ -17,6 +17,7 @@ use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
 };
+use waifud_control::ports::{self, BackupsError, Upload, WantedRepository};
 use waifud_macros::async_trait;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
@@ -27,7 +28,6 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_tasks::{Periodic, Task};
-use waifud_web::ports::{self, BackupsError, Upload, WantedRepository};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);

@@ -4,9 +4,9 @@
 use crate::console::Consoles;
 use std::sync::{Arc, OnceLock};
 use waifud_api::console::LogsQuery;
+use waifud_control::ports::{Attached, ConsoleError, Consoles as Port, Line, Log, Viewer};
 use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
-use waifud_web::ports::{Attached, ConsoleError, Consoles as Port, Line, Log, Viewer};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GuestConsoles(Arc<OnceLock<Consoles>>);

@@ -11,6 +11,7 @@ use std::{
 };
 use tokio::{sync::Mutex, time::Instant};
 use waifud_api::disk::HostDisk;
+use waifud_control::ports::{DiskRefused, Disks, DisksError};
 use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
@@ -23,7 +24,6 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
 use waifud_tasks::{Next, Periodic};
-use waifud_web::ports::{DiskRefused, Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -10,9 +10,9 @@ use waifud_api::{
     domain::Domain,
 };
 use waifud_common::causes::chain;
+use waifud_control::ports::{Domains, OwnDomain, StorageError};
 use waifud_macros::async_trait;
 use waifud_model::{node::Node, vm::Vm};
-use waifud_web::ports::{Domains, OwnDomain, StorageError};
 
 /// The doctor names at most this many domains.
 const SHOWN: usize = 10;

@@ -6,6 +6,7 @@ use waifud_api::{
     device::{DeviceChoice, FoundDevice},
     problem::ProblemCode,
 };
+use waifud_control::ports::HostHardware;
 use waifud_macros::async_trait;
 use waifud_model::{
     hardware::TimeZone,
@@ -14,7 +15,6 @@ use waifud_model::{
     storage::PoolKind,
 };
 use waifud_tasks::spawn_blocking;
-use waifud_web::ports::HostHardware;
 
 #[derive(Debug)]
 pub(crate) struct MachineHardware {

@@ -4,11 +4,11 @@
 //! Values that cannot be parsed are ignored, because they come from a newer or a faulty peer.
 
 use crate::{
-    cluster::new_members,
     cluster::{
         copies::{self, COPY},
         history::{CHANGED, EPOCH},
         keys::{APPLIED, HALTED, IMAGE_ROOM, LEVEL, LIBVIRT_DOWN, STARTED, VERSION},
+        new_members,
         pool_monitor::POOLS,
     },
     guests::{
@@ -27,6 +27,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use waifud_api::usage::{NodeUsage, UsageHistory, UsageSpan};
+use waifud_control::ports::{NodeSeen, Observed, Observer, PoolReadings};
 use waifud_gossip::{
     membership::{Gossip, Member, Members, NodeObservations, Observations},
     peers::{Acceptance, Failures, PeerError},
@@ -39,7 +40,6 @@ use waifud_model::{
     size::ByteSize,
     time::Timestamp,
 };
-use waifud_web::ports::{NodeSeen, Observed, Observer, PoolReadings};
 
 /// Changes that are closer together than this are published as one. When a node with a thousand VMs starts, that is a thousand
 /// changes in gossip but one to a person.
@@ -71,7 +71,7 @@ impl Observer for GossipObserver {
         self.history.of(vm, span)
     }
 
-    fn counters(&self, vm: VmId) -> Option<waifud_web::ports::GuestCounters> {
+    fn counters(&self, vm: VmId) -> Option<waifud_control::ports::GuestCounters> {
         self.history.counters(vm)
     }
 

@@ -30,6 +30,7 @@ use waifud_consensus::{
     Applied, Handle, LinearizeError,
     state::{ReadError, View},
 };
+use waifud_control::ports::{self, OwnerDetails, PowerError};
 use waifud_gossip::membership::Gossip;
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -41,7 +42,6 @@ use waifud_model::{
     vm::{Desired, ImageRef, Phase, Vm},
 };
 use waifud_storage::volumes::DataVolume;
-use waifud_web::ports::{self, OwnerDetails, PowerError};
 
 /// Time limit for checking whether a VM was really deleted. Only a clean-up waits for the answer.
 const FATE_WITHIN: Duration = Duration::from_secs(5);

@@ -15,6 +15,9 @@ use waifud_api::{
     snapshot as wire,
 };
 use waifud_common::causes::chain;
+use waifud_control::ports::{
+    DiskBlock, DiskBlocks, Exported, OwnSnapshot, Requested, Sighting, Storage, StorageError, Survey, Upload,
+};
 use waifud_macros::async_trait;
 use waifud_model::{
     failover::FenceRights,
@@ -35,9 +38,6 @@ use waifud_storage::{
     },
 };
 use waifud_tasks::Task;
-use waifud_web::ports::{
-    DiskBlock, DiskBlocks, Exported, OwnSnapshot, Requested, Sighting, Storage, StorageError, Survey, Upload,
-};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);

@@ -19,9 +19,9 @@ use futures::future::{BoxFuture, LocalBoxFuture};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use waifud_control::ports::Observer;
 use waifud_model::{node::Node, state::ClusterInfo};
 use waifud_storage::{images::Store, owner::Owner};
-use waifud_web::ports::Observer;
 
 /// All ways to libvirt. A program that does not call [`Self::libvirt`] is linked without that library.
 #[derive(Debug, Clone, Copy)]

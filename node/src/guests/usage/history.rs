@@ -13,8 +13,8 @@ use std::{
 use tokio::time::Instant;
 use waifud_api::usage::{NodeUsage, UsageHistory, UsageSample, UsageSpan};
 use waifud_common::{files, mutex::lock};
+use waifud_control::ports::GuestCounters;
 use waifud_model::{ids::VmId, observed::VmUsage, time::Timestamp};
-use waifud_web::ports::GuestCounters;
 
 #[derive(Debug, Clone)]
 pub(crate) struct History {

@@ -9,13 +9,13 @@ use crate::{
     hypervisor::HostFacts,
     jobs::{JobError, Result},
 };
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
 use waifud_common::causes::chain;
+use waifud_control::ports::Survey;
 use waifud_model::{
     failover::{is_on_ceph, is_shared},
     migration::Migration,
@@ -26,7 +26,6 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_storage::volumes::{Cargo, Route, SnapshotKind, VolumeError};
-use waifud_web::ports::Survey;
 
 /// Enough to fill a connection's window twice.
 const PROBE: usize = 8 << 20;

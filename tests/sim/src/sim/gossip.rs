@@ -9,6 +9,7 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 use waifud_consensus::Liveness;
+use waifud_control::ports::{KnownLevel, NodeSeen, Observed, Observer, PoolReadings};
 use waifud_model::{
     digest::Blake3,
     ids::{NodeId, VmId},
@@ -18,7 +19,6 @@ use waifud_model::{
 };
 use waifud_node::{daemon::PublishPools, reconcile::Observations};
 use waifud_tasks::RoundError;
-use waifud_web::ports::{KnownLevel, NodeSeen, Observed, Observer, PoolReadings};
 
 /// The time between two rounds.
 pub(crate) const ROUND: Duration = Duration::from_millis(250);

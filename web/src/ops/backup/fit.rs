@@ -1,12 +1,9 @@
 //! Finds a node for a VM from a backup. If no node can take it as it was, it gives up what ties it to its old node.
 
-use crate::{
-    app::App,
-    ops::{
-        candidates::{self, Need},
-        place,
-    },
-    problem::Failure,
+use crate::{app::App, ops::place, problem::Failure};
+use waifud_control::{
+    error::ControlError,
+    placement::candidates::{self, Need},
 };
 use waifud_model::{
     failover::{FailoverPolicy, NODES_MIN},
@@ -96,7 +93,7 @@ pub(super) async fn choose(
         return Ok((spec, decision));
     }
     let refusal = match attempt(app, &spec, wishes, wishes.node.as_ref()).await {
-        Err(refusal @ Failure::Refused(_)) => refusal,
+        Err(refusal @ Failure::Control(ControlError::Refused(_))) => refusal,
         placed => return Ok((spec, placed?)),
     };
     // Each number is a set of concessions, and smaller sets come first.
@@ -126,7 +123,7 @@ async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeNam
         bridges.retain(|bridge| !spec.hardware.inherited.bridges.contains(bridge));
     }
     let request = Request { arch: Some(wishes.arch), pin: pin.cloned(), bridges, ..Request::of(spec) };
-    place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
+    Ok(place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
         .await
-        .map_err(Failure::Refused)
+        .map_err(ControlError::Refused)?)
 }

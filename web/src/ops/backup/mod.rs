@@ -1,4 +1,4 @@
-//! Operations on backups. The node that answers does the work through [`Backups`](crate::ports::Backups); these decide
+//! Operations on backups. The node that answers does the work through [`Backups`](waifud_control::ports::Backups); these decide
 //! which node that is, and propose what a user has asked for.
 
 pub(crate) mod findings;
@@ -6,12 +6,14 @@ mod fit;
 pub(crate) mod restore;
 pub(crate) mod settings;
 
-use super::{
-    propose::{self, Author, Done},
-    vm_change::about,
-};
-use crate::{app::App, caller::Caller, ports::BackupsError, problem::Failure, request::lookup::look_up, view};
+use super::vm_change::about;
+use crate::{app::App, caller::Caller, problem::Failure, request::lookup::look_up, view};
 use waifud_api::backup as wire;
+use waifud_control::{
+    error::ControlError,
+    ports::BackupsError,
+    propose::{self, Author, Done},
+};
 use waifud_model::{
     backup::{Backup, BackupCommand, Target, short_id},
     command::Command,
@@ -25,7 +27,7 @@ use waifud_model::{
 
 /// Finds a target; without a name, the only one.
 pub(crate) async fn target(app: &App, name: Option<TargetName>) -> Result<Target, Failure> {
-    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     let find = move |mut all: Vec<Target>| {
         let names = all.iter().map(|target| target.name.as_str()).collect::<Vec<_>>().join(", ");
         all.retain(|target| name.as_ref().is_none_or(|name| target.name == *name));
@@ -65,7 +67,7 @@ pub(crate) async fn shown(app: &App, id: Sha256) -> Result<wire::Backup, Failure
 }
 
 async fn commit(app: &App, author: &Author, command: BackupCommand) -> Result<Done<()>, Failure> {
-    propose::expect(author.propose(&app.consensus, Command::Backup(command)).await?, |_| Some(()))
+    Ok(propose::expect(author.propose(&app.consensus, Command::Backup(command)).await?, |_| Some(()))?)
 }
 
 /// Backs up a VM of this node, or the cluster's state. Also returns a warning.

@@ -6,11 +6,9 @@ use super::fit::{self, Wishes};
 use crate::{
     app::App,
     ops::{
-        Author, Done, propose,
-        vm_change::{about, owner_name, shown, vm_of},
+        vm_change::{about, owner_name, shown},
         vm_with_disks,
     },
-    ports::{BackupsError, draw},
     problem::Failure,
 };
 use waifud_api::{
@@ -18,6 +16,11 @@ use waifud_api::{
     problem::ProblemCode,
 };
 use waifud_consensus::state::{ReadError, View};
+use waifud_control::{
+    error::ControlError,
+    ports::{BackupsError, draw},
+    propose::{self, Author, Done, vm_of},
+};
 use waifud_model::{
     backup::{Backup, BackupCommand, Replaced, RestoreVm, short_id},
     command::{Command, CreateVm, PreservedState},
@@ -60,9 +63,12 @@ struct Surroundings {
 impl Surroundings {
     /// Without `to`, the VM gets the name that its guest has now, or had last.
     fn read(view: &View<'_>, was: &Vm, to: Option<VmName>) -> Result<Self, ReadError> {
-        let renamed = crate::view::backup::guests(view)?.remove(&was.guest_id()).map(|vm| vm.last_name().clone());
-        let name =
-            to.or(renamed).or(crate::view::backup::renamed_to(view, was.id)?).unwrap_or_else(|| was.name.clone());
+        let renamed =
+            waifud_control::view::backup::guests(view)?.remove(&was.guest_id()).map(|vm| vm.last_name().clone());
+        let name = to
+            .or(renamed)
+            .or(waifud_control::view::backup::renamed_to(view, was.id)?)
+            .unwrap_or_else(|| was.name.clone());
         let holder = view.vm_by_name(&name)?.filter(|vm| vm.phase == Phase::Live);
         let holder = holder.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
         let cd = was.spec.hardware.cd.as_ref().map(|cd| view.template_version(&cd.template, cd.version)).transpose()?;
@@ -89,7 +95,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         return Err(BackupsError::Invalid(why.to_owned()).into());
     }
     // A missing quorum is better reported before the restore than after it.
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let (was, arch) = app.backups.describe(&backup).await?;
     let (original, to) = (was.clone(), query.to.clone());
     let Surroundings { name, holder, has_cd, version } =
@@ -117,11 +123,12 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     if let Some((old, _)) = &holder {
         if old.guest_id() != was.guest_id() {
             let id = short_id(backup.id);
-            return Err(Failure::Conflict {
+            return Err(ControlError::Conflict {
                 code: ProblemCode::NameTaken,
                 detail: format!("backup {id} is of another VM than the present {name}"),
                 remedy: format!("restore it beside that one: waifuctl backup restore {id} --as NAME"),
-            });
+            }
+            .into());
         }
         if old.spec.protected && (old.node == app.node || app.observed().alive(old.node).is_some()) {
             return Err(about(old, Reject::Protected(old.id)));

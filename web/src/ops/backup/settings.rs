@@ -3,14 +3,21 @@
 use super::{commit, target};
 use crate::{
     app::App,
-    ops::{Author, Done, vm_change},
-    ports::{BackupsError, WantedRepository, draw},
+    ops::vm_change,
     problem::Failure,
     request::{lookup::look_up_newest, vm_ref::VmRef},
     view,
 };
 use http::HeaderMap;
-use waifud_api::backup::{self as wire, BackupTargetSet, MailSettings, NotifySettings};
+use waifud_api::{
+    backup as wire,
+    backup::{BackupTargetSet, MailSettings, NotifySettings},
+};
+use waifud_control::{
+    error::ControlError,
+    ports::{BackupsError, WantedRepository, draw},
+    propose::{Author, Done},
+};
 use waifud_model::{
     backup::{Access, BackupCommand, BackupSchedule, Mail, Notify},
     level,
@@ -34,9 +41,9 @@ pub(crate) async fn set_target(
     BackupTargetSet { access, rate }: BackupTargetSet,
     wire::BackupTargetQuery { existing, read_only }: wire::BackupTargetQuery,
 ) -> Result<(Done<wire::BackupTarget>, Option<String>), Failure> {
-    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     // Without a quorum, the password of a new repository would be lost.
-    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let key = name.clone();
     let old = app.consensus.read(move |view| view.backup_target(&key)).await?;
     let read_only = read_only.unwrap_or(old.as_ref().is_some_and(|old| old.read_only));
@@ -65,11 +72,11 @@ pub(crate) async fn set_target(
     let (repository, is_new) = match app.backups.open_target(access.clone(), wanted).await {
         Err(BackupsError::Missing(_)) if !must_exist && !fits_a_sheet => {
             let why = format!("that of a new repository is one line of at most {PASSWORD_MAX} bytes");
-            return Err(Failure::Field { field: "password", why });
+            return Err(ControlError::Field { field: "password", why }.into());
         }
         Err(BackupsError::WrongPassword(_)) if is_generated => {
             let why = "this location has a repository already; give its password or its recovery sheet";
-            return Err(Failure::Field { field: "password", why: why.to_owned() });
+            return Err(ControlError::Field { field: "password", why: why.to_owned() }.into());
         }
         opened => opened?,
     };
@@ -113,13 +120,18 @@ pub(crate) async fn subject_of(
 ) -> Result<(Option<ScheduleTarget>, TargetName), Failure> {
     let vms = match (request.vm.clone(), request.labels.clone(), request.cluster) {
         (Some(name), None, false) => {
-            let (vm, _) =
-                vm_change::find(app, &Scope::default(), VmRef::new(name, headers)?).await?.map_err(Failure::Missing)?;
+            let (vm, _) = vm_change::find(app, &Scope::default(), VmRef::new(name, headers)?)
+                .await?
+                .map_err(ControlError::Missing)?;
             Some(ScheduleTarget::Vm(vm.id))
         }
         (None, Some(labels), false) => Some(ScheduleTarget::Labels(labels)),
         (None, None, true) => None,
-        _ => return Err(Failure::Field { field: "vm", why: "give one of vm, labels and cluster".to_owned() }),
+        _ => {
+            return Err(
+                ControlError::Field { field: "vm", why: "give one of vm, labels and cluster".to_owned() }.into()
+            );
+        }
     };
     Ok((vms, target(app, request.target.clone()).await?.name))
 }
@@ -134,7 +146,7 @@ pub(crate) async fn set_schedule(
     let command = match (shown.every, shown.keep) {
         (Some(every), Some(keep)) => BackupCommand::SetSchedule(BackupSchedule { vms, target, every, keep }),
         (None, None) => BackupCommand::DeleteSchedule { vms, target },
-        _ => return Err(Failure::Field { field: "keep", why: "give it together with every".to_owned() }),
+        _ => return Err(ControlError::Field { field: "keep", why: "give it together with every".to_owned() }.into()),
     };
     Ok(commit(app, author, command).await?.map(|()| shown))
 }

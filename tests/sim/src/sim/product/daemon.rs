@@ -1,7 +1,13 @@
 //! A machine, and the daemon that runs on it.
 
 use super::{line::Line, process::Process};
-use crate::sim::{fabric::Fabric, gossip, gossip::Gossip, host::join_data, lock, node::STORAGE};
+use crate::sim::{
+    fabric::Fabric,
+    gossip::{self, Gossip},
+    host::join_data,
+    lock,
+    node::STORAGE,
+};
 use anyhow::{Context as _, Result};
 use axum::{Router, body::Body};
 use http::{Request, Response};
@@ -21,6 +27,7 @@ use tower::ServiceExt as _;
 use waifud_api::{doctor::Finding, vm::Fetching};
 use waifud_backup::fake::FakeTarget;
 use waifud_consensus::{Handle, Timing};
+use waifud_control::ports::{Doctor, Downloads, Images, ImportError, Imported, Upload};
 use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
@@ -47,7 +54,6 @@ use waifud_storage::{
         fake_files::{FakeFiles, Flaw},
     },
 };
-use waifud_web::ports::{Doctor, Downloads, Images, ImportError, Imported, Upload};
 
 pub(super) const CLUSTER: [u8; 16] = [7; 16];
 /// The pools of each machine, and their directories.
@@ -210,7 +216,7 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
     let ports =
         OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
     let app = vms.app(&config, ports);
-    tokio::spawn(waifud_web::maintain_evacuation(app.clone()));
+    tokio::spawn(waifud_control::moves::evacuation::maintain(app.control.clone()));
     lock(&network.routers)
         .insert(me, (tokio::runtime::Handle::current(), waifud_web::router(app, |_| None), vms.arrivals()));
     Ok((consensus, vms, started))

@@ -17,7 +17,7 @@ use waifud_node::{
 };
 use waifud_web::{
     Caller,
-    ports::{ForwardError, Forwarder},
+    forwarder::{ForwardError, Forwarder},
 };
 
 /// The bytes that a stream holds.

@@ -1,0 +1,54 @@
+//! Tells people when a problem has lasted, and when it is over.
+//!
+//! Each node judges itself and its VMs, and the leader judges the rest. A node queues its message first, and records the
+//! alert when there is a quorum. Until then it remembers the change by itself.
+
+mod problems;
+mod watch;
+
+use super::propose::Author;
+use crate::{Control, error::ControlError, ports::Notifier};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use waifud_model::{backup::BackupCommand, command::Command, level};
+use waifud_tasks::Next;
+use watch::Watch;
+
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// Runs until it is dropped.
+pub async fn maintain(control: Control, notifier: Arc<impl Notifier>) {
+    let mut watch = Watch::default();
+    let work = control.periodic.work("alerts", LOOK_EVERY).run(async move || {
+        round(&control, &*notifier, &mut watch).await?;
+        Ok(Next::Interval)
+    });
+    work.await;
+}
+
+async fn round(control: &Control, notifier: &impl Notifier, watch: &mut Watch) -> Result<(), ControlError> {
+    let (settings, recorded) = control.consensus.read(|view| Ok((view.notify()?, view.alerts()?))).await?;
+    if !settings.reaches_anyone() || control.consensus.check_level(level::THIRD).is_err() {
+        *watch = Watch::default();
+        return Ok(());
+    }
+    let mut open: BTreeMap<_, _> = recorded.into_iter().map(|alert| (alert.key(), alert)).collect();
+    let mut unrecorded = notifier.unrecorded();
+    for change in &unrecorded {
+        let key = change.alert().key();
+        let after = change.after(open.remove(&key));
+        open.extend(after.map(|alert| (key, alert)));
+    }
+    let found = problems::examine(control, &open).await?;
+    let (changes, notices) = watch.look(&found, &open, control.clock.now());
+    if !changes.is_empty() {
+        unrecorded.extend(changes);
+        notifier.post(notices, unrecorded.clone()).await;
+    }
+    if !unrecorded.is_empty() && found.has_quorum {
+        Author::node(control)
+            .propose(&control.consensus, Command::Backup(BackupCommand::ChangeAlerts(unrecorded)))
+            .await?;
+        notifier.post(Vec::new(), Vec::new()).await;
+    }
+    Ok(())
+}

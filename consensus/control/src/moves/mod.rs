@@ -1,0 +1,256 @@
+//! Plans and begins the move of a VM. This runs on the VM's node, which asks the possible targets.
+
+pub mod evacuation;
+
+use super::propose::{self, Author, Done};
+use crate::{
+    Control,
+    error::{ControlError, failure_of, refusal::for_migration},
+    placement::{
+        candidates::{self, Need},
+        planned::Planned,
+    },
+    ports::{Survey, draw},
+    propose::vm_of,
+    view,
+};
+use waifud_api::migration::{MigrateQuery, MigrationPlan, Obstacle};
+use waifud_model::{
+    command::Command,
+    ids::{NodeId, TaskId},
+    level,
+    migration::{Migration, MigrationCommand, MigrationPhase, Mode},
+    name::PoolName,
+    node::Node,
+    placement::{self, Candidate, NO_LIBVIRT, Request},
+    size::ByteSize,
+    vm::{Desired, Vm},
+};
+
+/// libvirt counts the rate in whole MiB per second.
+const RATE_MIN: ByteSize = ByteSize::mib(1);
+
+/// What a move takes besides its bytes: mostly the start of QEMU on the target.
+const OVERHEAD_S: u64 = 3;
+
+/// A plan, and the move that it describes unless it has obstacles.
+type Proposal = (MigrationPlan, Option<Migration>);
+
+/// The obstacles of a plan and their remedies, each as one text.
+pub fn summary(plan: &MigrationPlan) -> (String, String) {
+    let joined = |part: fn(&Obstacle) -> &str| {
+        let mut all: Vec<&str> = Vec::new();
+        plan.obstacles.iter().map(part).for_each(|text| all.extend((!all.contains(&text)).then_some(text)));
+        all.join("; ")
+    };
+    (joined(|obstacle| &obstacle.why), joined(|obstacle| &obstacle.remedy))
+}
+
+/// The plan holds only for the generation that it was made for.
+pub async fn begin(
+    control: &Control,
+    author: &Author,
+    vm: &Vm,
+    migration: Migration,
+) -> Result<Done<TaskId>, ControlError> {
+    let id = migration.id;
+    let command = MigrationCommand::Begin { vm: vm.id, migration: Box::new(migration), expect: Some(vm.generation) };
+    Ok(propose::expect(author.propose(&control.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| id))
+}
+
+/// Tries the nodes in the order that placement prefers, until one has no obstacles.
+pub async fn plan(
+    control: &Control,
+    author: &Author,
+    vm: &Vm,
+    query: &MigrateQuery,
+    planned: &mut Planned,
+) -> Result<Proposal, ControlError> {
+    let mut migration = wanted(control, author, vm, query).await?;
+    let spec = migration.applied(&vm.spec);
+    let need = Need { asks_for_room: true, ..Need::of(vm, planned) };
+    let (request, mut candidates) = candidates::others(control, vm, &spec, query.to.clone(), need).await?;
+    if query.to.is_none() && (query.pool.is_some() || query.without_snapshots) {
+        candidates.retain(|candidate| !vm.has_replica_on(candidate.id));
+    }
+    let mut obstacles = Vec::new();
+    let mut chosen = None;
+    let mut failed =
+        MigrationPlan { to: None, ..described(control, vm, &migration, String::new(), &Survey::default()) };
+    while let Some((candidate, reason)) = next_candidate(vm, &request, &mut candidates) {
+        let (name, id) = (&candidate.name, vm.id);
+        let rejections = placement::obstacles(&request, &candidate);
+        let mut found: Vec<_> =
+            rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
+        (migration.to, migration.to_name) = (candidate.id, name.clone());
+        let unaware = unaware_sharer(control, vm, candidate.id).await?;
+        let lacks_libvirt = candidate.alive && !candidate.has_libvirt;
+        found.extend(lacks_libvirt.then(|| (format!("{name} {NO_LIBVIRT}"), format!("start libvirt on {name}"))));
+        let can_answer = candidate.alive && !lacks_libvirt && !candidate.capacity.is_witness() && unaware.is_none();
+        found.extend(unaware);
+        if can_answer && candidate.misfit.is_none() && (found.is_empty() || query.to.is_some()) {
+            let earlier = planned.written(candidate.id);
+            let mut survey =
+                control.storage.survey(vm, &migration, query.dry_run, &earlier).await.map_err(failure_of(vm))?;
+            if !author.scope.is_whole() && !survey.erases.is_empty() {
+                survey.erases = vec!["old copies of VMs".to_owned()];
+            }
+            let live = if survey.is_on && !query.restart { live_obstacles(control, vm, &survey) } else { Vec::new() };
+            migration.mode = match (survey.is_on, query.restart || (query.restart_if_needed && !live.is_empty())) {
+                (false, _) => Mode::Stopped,
+                (true, false) => Mode::Live,
+                (true, true) => Mode::Restart,
+            };
+            found.extend(survey.obstacles.iter().cloned());
+            let plan = described(control, vm, &migration, reason, &survey);
+            if found.is_empty() {
+                let tried = migration.clone();
+                propose::dry_run(&control.consensus, &author.scope, level::THIRD, move |view| {
+                    view.try_migrate(id, &tried)
+                })
+                .await?;
+                if live.is_empty() || (query.restart_if_needed && chosen.is_none()) {
+                    chosen = Some((plan.clone(), migration.clone(), survey.needed));
+                }
+                // Otherwise another node may take it without a restart.
+                if live.is_empty() {
+                    break;
+                }
+            }
+            found.extend(live.into_iter().filter(|_| migration.mode == Mode::Live));
+            failed = MigrationPlan { to: None, reason: String::new(), ..plan };
+        }
+        obstacles.extend(
+            found
+                .into_iter()
+                .map(|(why, remedy)| Obstacle { why, remedy })
+                .filter(|new| !obstacles.contains(new))
+                .collect::<Vec<_>>(),
+        );
+    }
+    if let Some((plan, migration, needed)) = chosen {
+        planned.migrate(vm, migration.to, &spec);
+        planned.write(migration.to, &needed);
+        return Ok((plan, Some(migration)));
+    }
+    if obstacles.is_empty() {
+        let remedy = "let another machine join: waifuctl cluster token create".to_owned();
+        obstacles.push(Obstacle { why: "the cluster has no other node".to_owned(), remedy });
+    }
+    Ok((MigrationPlan { obstacles, ..failed }, None))
+}
+
+/// The move without its target, or why the request makes no sense.
+async fn wanted(control: &Control, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Migration, ControlError> {
+    let refuse = |field, why: String| Err(ControlError::Field { field, why });
+    let id = vm.id;
+    propose::dry_run(&control.consensus, &author.scope, level::THIRD, move |view| view.try_leave(id)).await?;
+    if let Some(to) = query.to.clone()
+        && control.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(ControlError::Missing)?.id
+            == vm.node
+    {
+        return refuse(
+            "to",
+            format!("{} is on {} already; waifuctl disk move changes its pool", vm.name, control.name),
+        );
+    }
+    let rate = query.rate.map(ByteSize::bytes);
+    if rate.is_some_and(|rate| rate < RATE_MIN) {
+        return refuse("rate", format!("at least {RATE_MIN} per second are needed"));
+    }
+    Ok(Migration {
+        id: TaskId::from_random(u64::from_be_bytes(draw(control.random.as_ref()))),
+        to: vm.node,
+        to_name: control.name.clone(),
+        phase: MigrationPhase::Copying,
+        mode: if vm.desired == Desired::Stopped { Mode::Stopped } else { Mode::Live },
+        pool: query.pool.clone(),
+        without_snapshots: query.without_snapshots,
+        rate,
+        by: author.person(),
+    })
+}
+
+/// Takes the best node from the list, with the reason for it. Those that placement rejects come last.
+fn next_candidate(vm: &Vm, request: &Request, candidates: &mut Vec<Candidate>) -> Option<(Candidate, String)> {
+    let best = placement::place(request, candidates).ok();
+    let at = candidates.iter().position(|candidate| best.as_ref().is_none_or(|best| best.node == candidate.id))?;
+    // The replica only makes the move faster, so keeping a group apart comes first.
+    let is_as_good = |other: &Candidate| {
+        other.group_count <= candidates[at].group_count && placement::obstacles(request, other).is_empty()
+    };
+    if let Some(at) = candidates.iter().position(|other| vm.has_replica_on(other.id) && is_as_good(other)) {
+        return Some((candidates.remove(at), "it has the replica".to_owned()));
+    }
+    let reason = best.map(|best| best.reason.replace("the only node", "the only other node"));
+    Some((candidates.remove(at), reason.unwrap_or_default()))
+}
+
+fn live_obstacles(control: &Control, vm: &Vm, survey: &Survey) -> Vec<(String, String)> {
+    let pending: Vec<_> = control
+        .reconciler
+        .details(vm.id)
+        .into_iter()
+        .flat_map(|details| details.changes)
+        .map(|change| change.field)
+        .collect();
+    let pending = (!pending.is_empty()).then(|| {
+        (
+            format!("changes are pending until its next start: {}", pending.join(", ")),
+            format!("waifuctl reboot {}", vm.name),
+        )
+    });
+    let all = survey.live_obstacles.iter().cloned().chain(pending);
+    all.map(|(why, remedy)| (why, format!("{remedy}, or move it with --restart"))).collect()
+}
+
+pub fn described(control: &Control, vm: &Vm, migration: &Migration, reason: String, survey: &Survey) -> MigrationPlan {
+    let bytes = survey.bytes + if migration.mode == Mode::Live { vm.spec.memory } else { ByteSize::ZERO };
+    let speed = survey.per_second.map(|speed| migration.rate.map_or(speed, |rate| speed.min(rate)));
+    let note = if survey.has_shared { "unless it is on Ceph" } else { "with a new file name" };
+    let mut left_behind: Vec<_> =
+        vm.history.detached.iter().map(|disk| format!("the detached disk {} ({note})", disk.name)).collect();
+    left_behind.extend(survey.leaves_snapshots.then(|| "its snapshots".to_owned()));
+    left_behind.extend(survey.incomplete.iter().map(|name| format!("the incomplete snapshot {name}")));
+    left_behind
+        .extend(vm.spec.hardware.has_user_disks().then(|| "the originals of its disks outside the pools".to_owned()));
+    MigrationPlan {
+        vm: vm.name.clone(),
+        from: control.name.clone(),
+        to: Some(migration.to_name.clone()),
+        reason,
+        mode: migration.mode.to_string(),
+        bytes,
+        seconds: speed.map(|speed| OVERHEAD_S + bytes.as_bytes() / speed.as_bytes().max(1)),
+        snapshots: if survey.leaves_snapshots { 0 } else { survey.snapshots },
+        left_behind,
+        obstacles: Vec::new(),
+        erases: survey.erases.clone(),
+        task: None,
+    }
+}
+
+/// The obstacle and its remedy if a node has the directory of a VM's disks as a pool too, and does not know that. It would
+/// take the VM's files for its own copies.
+pub async fn unaware_sharer(
+    control: &Control,
+    vm: &Vm,
+    other: NodeId,
+) -> Result<Option<(String, String)>, ControlError> {
+    let is_shared =
+        |node, pool: &PoolName| control.observer.pools(node).get(pool).is_some_and(|reading| reading.is_shared);
+    let shared: Vec<_> = vm.spec.disks().map(|(pool, _)| pool).filter(|pool| is_shared(vm.node, pool)).collect();
+    if shared.is_empty() || control.consensus.applied().borrow().level >= level::FOURTH {
+        return Ok(None);
+    }
+    let owner = vm.node;
+    let nodes = control.consensus.read(move |view| Ok(view.node(owner)?.zip(view.node(other)?))).await?;
+    let Some((owner, Node { name, pools, .. })) = nodes else { return Ok(None) };
+    let ids: Vec<_> = shared.iter().filter_map(|pool| Some(&owner.pools.get(*pool)?.id)).collect();
+    let is_unaware = pools.iter().any(|(pool, record)| ids.contains(&&record.id) && !is_shared(other, pool));
+    Ok(is_unaware.then(|| {
+        let why =
+            format!("{name} shares the directory with the disks of {}, and its waifud could delete them", vm.name);
+        (why, format!("upgrade {name} first"))
+    }))
+}

@@ -1,0 +1,134 @@
+//! The doctor's findings about VMs of this node that are not where their settings want them. Nothing moves them by itself.
+
+use super::candidates::{self, Need};
+use crate::{
+    Control,
+    error::{ControlError, refusal::label_node},
+    view,
+};
+use std::collections::BTreeMap;
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::causes::chain;
+use waifud_consensus::state::VmBrief;
+use waifud_model::{
+    labels::Label,
+    name::NodeName,
+    node::Node,
+    placement,
+    scope::Scope,
+    settings::is_blank,
+    vm::{Phase, Vm},
+};
+
+pub async fn findings(control: &Control, here: &Node, scope: &Scope) -> Vec<Finding> {
+    if !scope.is_whole() {
+        return Vec::new();
+    }
+    let found =
+        examine(control, here).await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, chain(&error))]);
+    let about = |finding: Finding| if finding.topic.is_some() { finding } else { finding.about("placement") };
+    found.into_iter().map(about).collect()
+}
+
+async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, ControlError> {
+    let all = control.consensus.read(|view| view.vms_brief()).await?;
+    let vms = all.into_iter().map(|VmBrief { vm, .. }| vm);
+    let vms: Vec<Vm> = vms.filter(|vm| vm.node == here.id && vm.phase == Phase::Live).collect();
+    let mut found: Vec<_> = vms
+        .iter()
+        .flat_map(|vm| {
+            [
+                lacks_node_label(vm, here),
+                lacks_own_label(vm),
+                crate::moves::evacuation::finding(vm, &here.name, here.evacuation.is_some()),
+                replica_finding(control, vm),
+            ]
+        })
+        .flatten()
+        .collect();
+    found.extend(crate::failover::findings(control, &vms).await?);
+    let mut groups: BTreeMap<_, Vec<&Vm>> = BTreeMap::new();
+    for vm in &vms {
+        if let Some(Label { key, value }) = placement::group(&vm.spec) {
+            groups.entry((key, value)).or_default().push(vm);
+        }
+    }
+    for ((key, value), spread) in groups {
+        let group = Label { key, value };
+        let members = vms.iter().filter(|vm| placement::is_in_group(&vm.spec.labels, &group));
+        let members: Vec<_> = members.map(|vm| vm.name.as_str()).collect();
+        for vm in spread.iter().filter(|_| members.len() > 1) {
+            if let Some(node) = better_node(control, vm, members.len() - 1).await? {
+                let (name, members) = (&vm.name, members.join(", "));
+                let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
+                found.push(Finding::warning(
+                    Check::Other,
+                    format!("{members} have the label {group} and share this node, although {node} could take {name}"),
+                    "they all stop if this node does",
+                    format!("waifuctl migrate {name} --to {node}; or accept it: {}", accept.join(" && ")),
+                ));
+                break;
+            }
+        }
+    }
+    if found.is_empty() && vms.iter().any(|vm| !vm.spec.spread.is_empty() || !is_blank(&vm.spec.node_labels)) {
+        found.push(Finding::well(
+            Check::Other,
+            "this node has the labels that its VMs need, and no group shares it without need",
+        ));
+    }
+    Ok(found)
+}
+
+/// A node that could take the VM, and has fewer VMs of its group than the `others` here.
+async fn better_node(control: &Control, vm: &Vm, others: usize) -> Result<Option<NodeName>, ControlError> {
+    let (request, mut candidates) =
+        candidates::others(control, vm, &vm.spec, None, Need::of(vm, &Default::default())).await?;
+    candidates.retain(|candidate| usize::try_from(candidate.group_count).is_ok_and(|count| count < others));
+
+    Ok(placement::place(&request, &candidates).ok().map(|decision| decision.name))
+}
+
+fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
+    let (name, label) = (&vm.name, vm.spec.node_labels.missing_in(&here.labels)?);
+    Some(Finding::warning(
+        Check::Other,
+        format!("{name} needs a node with the label {label}, which this one lacks"),
+        "it stays here, but can only be moved to or restored on a node with that label",
+        format!(
+            "{}; or require no labels: waifuctl set {name} --node-label ''",
+            label_node(&here.name, &label.key, &label.value)
+        ),
+    ))
+}
+
+fn lacks_own_label(vm: &Vm) -> Option<Finding> {
+    let (name, key) = (&vm.name, &vm.spec.spread);
+    (!key.is_empty() && vm.spec.labels.get(key).is_none()).then(|| {
+        Finding::warning(
+            Check::Other,
+            format!("{name} has the setting spread={key}, but no label {key}"),
+            "it is kept apart from no other VM",
+            format!("waifuctl label {name} {key}=VALUE, or waifuctl set {name} --spread ''"),
+        )
+    })
+}
+
+/// The doctor's finding about a VM of this node whose replica does not protect it as promised.
+fn replica_finding(control: &Control, vm: &Vm) -> Option<Finding> {
+    let (name, replica, now) = (&vm.name, view::replica(vm, &control.observed())?, control.clock.now());
+    let problem = control.storage.replica_problem(vm.id);
+    let (seen, effect) = match replica.at.zip(replica.stale_at) {
+        None => ("has no complete copy that is known here".to_owned(), "a failover may be impossible"),
+        Some((at, stale_at)) if stale_at.0 < now || problem.is_some() => {
+            (format!("is {} s old", now.since(at.0).as_secs()), "a failover loses what its guest has written since")
+        }
+        Some(_) => return None,
+    };
+    let (why, remedy) = match problem {
+        Some(why) => (format!(": {why}"), "remove the cause; the rounds then go on by themselves".to_owned()),
+        None => (String::new(), "wait for the round or the job that waifuctl task list shows".to_owned()),
+    };
+    let seen = format!("the replica of {name} on {} {seen}{why}", replica.node);
+    Some(Finding::warning(Check::Other, seen, effect, remedy).about("replicas"))
+}

@@ -1,0 +1,173 @@
+//! The port to gossip: what this node has heard of all nodes.
+
+use super::{GuestCounters, PoolReadings};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+    sync::Arc,
+};
+use tokio::sync::watch;
+use waifud_api::{
+    cluster::StateDigest,
+    usage::{NodeUsage, UsageHistory, UsageSpan},
+};
+use waifud_model::{
+    digest::Blake3,
+    ids::{NodeId, VmId},
+    level,
+    observed::{VmObservation, VmUsage},
+    size::ByteSize,
+    time::Timestamp,
+};
+
+/// What this node knows about all nodes, including itself.
+pub trait Observer: Send + Sync + fmt::Debug {
+    /// The newest observations, with a notification whenever they change. This must be cheap, because every list calls
+    /// it.
+    fn observed(&self) -> watch::Receiver<Arc<Observed>>;
+
+    /// What the node last reported of its pools.
+    fn pools(&self, _node: NodeId) -> PoolReadings {
+        PoolReadings::new()
+    }
+
+    /// What the node last reported of its own load.
+    fn node_usage(&self, _node: NodeId) -> Option<NodeUsage> {
+        None
+    }
+
+    /// What a guest of this node has used lately, or without a VM the node itself.
+    fn usage_history(&self, _vm: Option<VmId>, _span: UsageSpan) -> UsageHistory {
+        UsageHistory::default()
+    }
+
+    /// The last measurement of a guest that runs on this node.
+    fn counters(&self, _vm: VmId) -> Option<GuestCounters> {
+        None
+    }
+
+    /// The name and port at which browsers should open the node's panel, if it has reported them.
+    fn panel_authority(&self, _node: NodeId) -> Option<String> {
+        None
+    }
+
+    /// Whether the node reports that it cannot reach its libvirt.
+    fn is_libvirt_down(&self, _node: NodeId) -> bool {
+        false
+    }
+
+    /// How many bytes of images the node can still store. `None` if it does not report this, as in the first release.
+    fn image_room(&self, _node: NodeId) -> Option<ByteSize> {
+        None
+    }
+}
+
+/// The observations of all nodes at one moment, including the answering one.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Observed {
+    /// The observations by node. A node that was never heard is absent. Successive values share what has not changed.
+    pub nodes: BTreeMap<NodeId, Arc<NodeSeen>>,
+    /// True if every node that answers reports that this one was removed from the cluster. The replica may not know
+    /// it.
+    pub removed: bool,
+    /// True if the others refuse this machine because it is a copy of a running node.
+    pub copied: bool,
+    /// The addresses of nodes that are no members any more, but still try to connect.
+    pub former_members: Vec<std::net::SocketAddr>,
+}
+
+/// What is known of one node by gossip.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NodeSeen {
+    pub alive: bool,
+    /// If it is alive, since when. If it is silent, when it was last heard. A time that the node itself publishes is
+    /// preferred, so that all nodes show the same.
+    pub since: Timestamp,
+    /// Why it has stopped taking part in the consensus, if it reported this. Its VMs keep running.
+    pub halted: Option<String>,
+    /// The last error of the connection to it, while there is no connection.
+    pub connection_error: Option<String>,
+    /// The version it runs, if it reported one.
+    pub version: Option<String>,
+    /// The newest feature level that its version supports.
+    pub level: KnownLevel,
+    /// The log index it has applied, if it reported one.
+    pub applied: Option<u64>,
+    /// The history of its copy of the state: zero before any takeover. `None` if it has no copy yet.
+    pub history: Option<u64>,
+    /// The history in which the answering node is no member, if this node refuses it for that reason.
+    pub refuses_in: Option<u64>,
+    /// The names of the VMs that were changed through it since the histories diverged, as text.
+    pub changed: Option<String>,
+    /// The digest of its copy of the state, from when the state last did not change.
+    pub copy: Option<StateDigest>,
+    /// Its VMs, as it last reported them.
+    pub vms: BTreeMap<VmId, VmObservation>,
+    /// The last measured resource usage of its running VMs. A change of usage alone is not published immediately.
+    pub usage: BTreeMap<VmId, VmUsage>,
+    /// The moment that each replica on it has.
+    pub replicas: BTreeMap<VmId, Timestamp>,
+    /// The addresses that its guests use on bridges.
+    pub lan: BTreeMap<VmId, Vec<std::net::IpAddr>>,
+    pub images: BTreeSet<Blake3>,
+}
+
+/// The newest feature level that a node's version supports, and since when the node has run such a version. Written as
+/// `2 1766448000000`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KnownLevel {
+    pub level: u32,
+    /// Since when the node has supported it.
+    pub since: Timestamp,
+}
+
+impl Default for KnownLevel {
+    /// The level of a node of the first release, which does not report levels.
+    fn default() -> Self {
+        Self { level: level::FIRST, since: Timestamp::default() }
+    }
+}
+
+impl fmt::Display for KnownLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.level, self.since.0)
+    }
+}
+
+impl FromStr for KnownLevel {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (level, since) = text.split_once(' ').unwrap_or((text, "0"));
+        Ok(Self { level: level.parse()?, since: Timestamp(since.parse()?) })
+    }
+}
+
+impl Observed {
+    /// The version to which a node must be upgraded before it can take part again. It is the version of `me`, if the
+    /// cluster's feature level is higher than the node supports.
+    pub fn needed_version(&self, me: NodeId, node: NodeId, level: u32) -> Option<&str> {
+        let seen = self.seen(node).filter(|seen| seen.version.is_some() && seen.level.level < level)?;
+        seen.alive.then_some(self.seen(me)?.version.as_deref()).flatten()
+    }
+
+    /// The observations of a node, whether it is alive or silent.
+    pub fn seen(&self, node: NodeId) -> Option<&NodeSeen> {
+        self.nodes.get(&node).map(Arc::as_ref)
+    }
+
+    pub fn alive(&self, node: NodeId) -> Option<&NodeSeen> {
+        self.seen(node).filter(|seen| seen.alive)
+    }
+
+    /// True if a live node has the image with this digest.
+    pub fn has_image(&self, image: Blake3) -> bool {
+        self.nodes.values().any(|seen| seen.alive && seen.images.contains(&image))
+    }
+
+    /// True if the node is alive and takes part in the consensus.
+    pub fn takes_part(&self, node: NodeId) -> bool {
+        self.alive(node).is_some_and(|seen| seen.halted.is_none())
+    }
+}

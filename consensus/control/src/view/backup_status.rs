@@ -1,0 +1,174 @@
+//! How well backups cover each VM, for `backup status`, the metrics and the doctor.
+
+use super::{
+    backup::{guests, shown},
+    vm::node_names,
+};
+use crate::{
+    Control,
+    error::ControlError,
+    ports::{Observed, PoolReadings},
+};
+use std::{collections::BTreeMap, sync::Arc};
+use waifud_api::backup::BackupStatus;
+use waifud_consensus::state::{ReadError, View};
+use waifud_model::{
+    backup::{self, Backup, BackupSchedule, Coverage, FailedBackup},
+    ids::{NodeId, VmId},
+    name::{NodeName, PoolName},
+    observed::VmState,
+    scope::Scope,
+    storage::{Lead, PoolHealth},
+    time::Timestamp,
+    vm::{Phase, Vm},
+};
+
+/// What the status of every VM depends on.
+struct Context {
+    schedules: Vec<BackupSchedule>,
+    failures: BTreeMap<Option<VmId>, FailedBackup>,
+    nodes: BTreeMap<NodeId, NodeName>,
+    now: Timestamp,
+}
+
+impl Context {
+    fn read(view: &View<'_>, now: Timestamp) -> Result<Self, ReadError> {
+        let failures = view.failed_backups()?.into_iter().map(|failure| (failure.vm, failure)).collect();
+        Ok(Self { schedules: view.backup_schedules()?, failures, nodes: node_names(view)?, now })
+    }
+
+    /// The status of a VM, or of the cluster's state.
+    fn status(&self, vm: Option<&Vm>, backups: &[Backup]) -> BackupStatus {
+        let rules = BackupSchedule::combined(&self.schedules, vm);
+        let every = rules.values().map(|(every, _)| *every).min_by_key(|every| every.length());
+        let own = || backups.iter().filter(|backup| !backup.foreign);
+        let newest = backup::newest(backups).map(|newest| shown(newest.clone(), vm));
+        let doubtful = backups.iter().filter(|backup| backup.foreign || !backup.is_usable());
+        let doubtful: Vec<_> = doubtful.map(|backup| shown(backup.clone(), vm)).collect();
+        let failure = self.failures.get(&vm.map(|vm| vm.id));
+        BackupStatus {
+            vm: vm.map(|vm| vm.name.clone()),
+            node: vm.and_then(|vm| self.nodes.get(&vm.node).cloned()),
+            state: backup::coverage(backups, every, self.now).as_str().to_owned(),
+            every,
+            passed_over: newest.as_ref().and_then(|newest| newest.passed_over(doubtful.iter())),
+            newest,
+            verified_at: own().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
+            booted_at: own().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
+            failure: failure.map(|failure| format!("{}: {}", failure.target, failure.why)),
+            lost: None,
+        }
+    }
+}
+
+/// The cluster's state, then the VMs by name. This includes VMs that only have backups, unless a user has deleted them.
+pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, ControlError> {
+    let (scope, observed, me, now) = (scope.clone(), control.observed(), control.node, control.clock.now());
+    let observer = Arc::clone(&control.observer);
+    let is_drill = control.backups.is_drill();
+    let lost = move |vm: &Vm, is_on_ceph: bool, newest: Option<&Backup>| {
+        let can_fail_over = (is_on_ceph && vm.node != me && crate::view::vm_status(vm, &observed).silent.is_some())
+            || has_newer_replica(vm, newest, &observed);
+        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| is_drill || !can_fail_over)
+    };
+    Ok(control.consensus.read(move |view| read_all(view, &scope, lost, now)).await?)
+}
+
+fn read_all(
+    view: &View<'_>,
+    scope: &Scope,
+    lost: impl Fn(&Vm, bool, Option<&Backup>) -> Option<String>,
+    now: Timestamp,
+) -> Result<Vec<BackupStatus>, ReadError> {
+    let context = Context::read(view, now)?;
+    let mut backups = BTreeMap::<_, Vec<_>>::new();
+    view.backups()?.into_iter().for_each(|backup| backups.entry(backup.guest()).or_default().push(backup));
+    let mut found = BTreeMap::new();
+    for (guest, vm) in guests(view)? {
+        let own = backups.remove(&Some(guest)).unwrap_or_default();
+        if vm.phase == Phase::Live && scope.has(&vm.spec.labels) {
+            let is_on_ceph = view.node(vm.node)?.is_some_and(|node| vm.spec.is_on_ceph(&node.pools));
+            let status =
+                BackupStatus { lost: lost(&vm, is_on_ceph, backup::newest(&own)), ..context.status(Some(&vm), &own) };
+            found.insert(status.vm.clone(), status);
+        }
+    }
+    if !scope.is_whole() {
+        return Ok(found.into_values().collect());
+    }
+    found.insert(None, context.status(None, &backups.remove(&None).unwrap_or_default()));
+    // Of several guests with one name, the one with the newest backup counts.
+    let mut others: Vec<_> = backups.values().filter_map(|own| Some((backup::newest(own)?, own))).collect();
+    others.sort_by_key(|(newest, _)| (newest.foreign, std::cmp::Reverse(newest.order)));
+    let is_adoptable = |vm| view.ahead(vm).map(|ahead| ahead.is_some_and(|ahead| ahead.lead == Lead::Disks));
+    for (newest, own) in others {
+        let Some(of) = &newest.of else { continue };
+        if !found.contains_key(&Some(of.name.clone())) && !view.was_deleted(of.vm)? && !is_adoptable(of.vm)? {
+            let status = BackupStatus {
+                vm: Some(of.name.clone()),
+                node: Some(newest.node.clone()),
+                state: backup::coverage(own, None, now).as_str().to_owned(),
+                every: None,
+                failure: None,
+                lost: Some("the cluster does not have it".to_owned()),
+                ..context.status(None, own)
+            };
+            found.insert(status.vm.clone(), status);
+        }
+    }
+    Ok(found.into_values().collect())
+}
+
+/// Whether a failover would lose less than a restore.
+fn has_newer_replica(vm: &Vm, backup: Option<&Backup>, observed: &Observed) -> bool {
+    let at = vm.moves.replica.as_ref().and_then(|replica| observed.alive(replica.node)?.replicas.get(&vm.id));
+    at.is_some_and(|at| backup.is_none_or(|backup| backup.at <= *at))
+}
+
+/// Why a VM cannot run where it is.
+fn lost(vm: &Vm, observed: &Observed, pools: &PoolReadings, me: NodeId) -> Option<String> {
+    let status = crate::view::vm_status(vm, observed);
+    let is_unavailable = |pool: &PoolName| pools.get(pool).is_some_and(|pool| pool.health == PoolHealth::Unavailable);
+    if status.silent.is_some() && vm.node != me {
+        Some("its node is silent".to_owned())
+    } else if let Some((pool, _)) = vm.spec.disks().find(|(pool, _)| is_unavailable(pool)) {
+        Some(format!("its pool {pool} is unavailable"))
+    } else {
+        (status.state == VmState::Failed).then(|| "it has failed".to_owned())
+    }
+}
+
+/// The cluster's state, then this node's VMs in a scope. Empty if the cluster has no target.
+pub async fn own(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, ControlError> {
+    let (scope, me, now) = (scope.clone(), control.node, control.clock.now());
+    let read = move |view: &View<'_>| {
+        if view.backup_targets()?.is_empty() {
+            return Ok(Vec::new());
+        }
+        let context = Context::read(view, now)?;
+        let vms = view.vms_on(me)?;
+        let vms = vms.iter().filter(|vm| vm.phase == Phase::Live && scope.has(&vm.spec.labels));
+        let one = |vm: Option<&Vm>| Ok(context.status(vm, &view.backups_of(vm.map(Vm::guest_id))?));
+        std::iter::once(None).chain(vms.map(Some)).map(one).collect()
+    };
+    Ok(control.consensus.read(read).await?)
+}
+
+/// The records may vouch for a backup whose repository is gone. A witness does not try the targets.
+pub async fn doubt_unreached(control: &Control, all: &mut [BackupStatus]) -> Result<(), ControlError> {
+    let targets = control.consensus.read(|view| view.backup_targets()).await?;
+    let reached = futures::future::join_all(targets.iter().map(|target| control.backups.reach(target))).await;
+    for (target, _) in targets.iter().zip(reached).filter(|(_, reached)| matches!(reached, Some(Err(_)))) {
+        for status in
+            all.iter_mut().filter(|status| status.newest.as_ref().is_some_and(|newest| newest.target == target.name))
+        {
+            status.failure.get_or_insert_with(|| {
+                format!("{} cannot use the target {}; see waifuctl doctor", control.name, target.name)
+            });
+            if status.state == Coverage::Ok.as_str() {
+                Coverage::Unproven.as_str().clone_into(&mut status.state);
+            }
+        }
+    }
+    Ok(())
+}
