@@ -5,14 +5,12 @@
 
 mod platform;
 
-use crate::{
-    config::{self, Config, NodeConfig},
-    hypervisor::Accel,
-};
+use crate::config::{self, Config, NodeConfig};
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
+use waifud_hypervisor::Accel;
 use waifud_model::{
     name::BridgeName,
     node::{Arch, Capacity, Platform},

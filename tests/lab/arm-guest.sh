@@ -27,7 +27,7 @@ mcopy -s -i disk.raw esp/* ::
 qemu-img convert -O qcow2 disk.raw disk.qcow2
 
 sed -E "s,/var/lib/waifud/volumes/[^\"]*,$work/disk.qcow2,; s,/var/log/waifud/console.log,$work/console,
-	s,network=\"waifud\",network=\"guests\",; /<filterref/,/<\/filterref/d" "$here/../../node/src/hypervisor/xml/goldens/aarch64.xml" > domain.xml
+	s,network=\"waifud\",network=\"guests\",; /<filterref/,/<\/filterref/d" "$here/../../node/hypervisor/src/xml/goldens/aarch64.xml" > domain.xml
 hosts up 1
 hosts exec n1 virsh --quiet net-create "$here/network.xml"
 hosts exec n1 virsh --quiet create "$work/domain.xml"

@@ -2,7 +2,7 @@
 # contract.sh openapi|alerts|tools|libvirt: checks what waifud and other programs assume about each other.
 #
 # The tools of others must understand waifud's OpenAPI document and its alert rules. And waifud's assumptions about libvirt are
-# checked against a real libvirtd with QEMU, on a host of the lab: these are ignored tests of waifud-node, which stop libvirtd
+# checked against a real libvirtd with QEMU, on a host of the lab: these are ignored tests of the crates below node, which stop libvirtd
 # and define domains that would disturb other tests. The test programs are built on this machine and run on the lab's host, one
 # test at a time.
 set -euo pipefail

@@ -8,7 +8,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 payload=$(mktemp -d) && trap 'rm -rf "$payload"' EXIT
 
-grep --files-with-matches 'arch="x86_64"' "$here"/../../node/src/hypervisor/xml/goldens/*.xml | xargs cp --target-directory "$payload"
+grep --files-with-matches 'arch="x86_64"' "$here"/../../node/hypervisor/src/xml/goldens/*.xml | xargs cp --target-directory "$payload"
 sed -i 's/<domain type="kvm">/<domain type="qemu">/' "$payload"/*.xml
 cp "$here/debian/systemd-init" "$payload/init"
 cat > "$payload/run" << 'END'

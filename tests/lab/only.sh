@@ -5,7 +5,7 @@
 #   only.sh DIRECTORY [ARGUMENT...]     the tests of the crate there, with arguments of cargo test:
 #
 #   only.sh web
-#   only.sh node --lib reconcile::
+#   only.sh node/vms --lib reconcile::
 #   only.sh tests --test guests moves::
 set -euo pipefail
 

@@ -13,7 +13,7 @@
 set -euo pipefail
 
 volumes=node/storage/src/volumes
-libvirt=node/src/hypervisor/libvirt
+libvirt=node/hypervisor/src/libvirt
 pool_contract=("$volumes"/tests/{crashes,fixture,owners,suite}.rs tests/lab/pools.sh)
 
 # These keep all cores busy, so only one of them runs at a time.
@@ -67,13 +67,13 @@ simulation() {
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-suite moving slow 20 node/src/jobs/migration $libvirt/migration.rs tests/tests/guests/{moves,move_faults,replicas}.rs
+suite moving slow 20 node/vms/src/{moves,replicas} $libvirt/migration.rs tests/tests/guests/{moves,move_faults,replicas}.rs
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
 
 suite zfs slow 35 $volumes/{'zfs*',pools/covers.rs} $volumes/tests/{moves,replicas,zfs}.rs "${pool_contract[@]}" tests/lab/zfs/prepare.sh
 zfs() { tests/lab/pools.sh zfs --quick; }
 
-suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/src/jobs/{dangers,fencing}.rs $libvirt/ceph.rs node/templates/disk.xml \
+suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/vms/src/failover/{dangers,fencing}.rs $libvirt/ceph.rs node/hypervisor/templates/disk.xml \
 	"${pool_contract[@]}" tests/lab/ceph.sh 'tests/tests/guests/ceph*'
 ceph() {
 	tests/lab/install.sh --for ceph
@@ -81,20 +81,20 @@ ceph() {
 	with_guests ceph::
 }
 
-suite stock_12 slow 20 'node/package/*.service' node/templates $libvirt/{apparmor,block_jobs}.rs \
+suite stock_12 slow 20 'node/package/*.service' node/hypervisor/templates $libvirt/{apparmor,block_jobs}.rs \
 	tests/lab/{stock.sh,stock/{guest.s,run,steps.sh},debian/{from-disk,systemd-init},machine{,-image}.sh}
 stock_12() { tests/lab/stock.sh bookworm short access check; }
 
-suite devices_12 slow 25 node/src/{devices,hypervisor/xml/host_devices.rs,net/vlans.rs} node/templates/devices.xml tests/lab/devices
+suite devices_12 slow 25 node/hypervisor/src/{devices,xml/host_devices.rs} node/net/src/vlans.rs node/hypervisor/templates/devices.xml tests/lab/devices
 devices_12() { tests/lab/stock.sh bookworm-devices; }
 
-suite definitions slow 12 node/src/hypervisor/xml/goldens tests/lab/definitions.sh
+suite definitions slow 12 node/hypervisor/src/xml/goldens tests/lab/definitions.sh
 definitions() { tests/lab/definitions.sh; }
 
-suite windows slow 20 'node/src/jobs/firmware*' tests/lab/{probe,probe-image.sh} tests/tests/guests/windows.rs
+suite windows slow 20 'node/vms/src/jobs/firmware*' tests/lab/{probe,probe-image.sh} tests/tests/guests/windows.rs
 windows() { cargo_test --test guests windows::; }
 
-suite libvirt slow 15 $libvirt node/src/net/{calls.rs,filter.rs,libvirt.rs,libvirt/tests.rs} 'node/src/reconcile/tests/real*' node/tests \
+suite libvirt slow 15 $libvirt node/net/src/{calls.rs,filter.rs,libvirt.rs,libvirt/tests.rs} 'node/vms/src/reconcile/tests/real*' node/hypervisor/tests \
 	tests/lab/contract.sh crate:virt
 libvirt() { tests/lab/contract.sh libvirt; }
 
@@ -103,13 +103,13 @@ pools() { tests/lab/pools.sh files; }
 
 # Its outside system is the last release, which reads our tables, messages and files.
 suite upgrade slow 30 'consensus/src/*/schema*' consensus/src/raft/{stored,types,wire}.rs gossip/src/{'*/wire.rs',peers/protocol.rs} \
-	'node/storage/src/*/wire.rs' $volumes/{dir/tree,shipment,snapshot}.rs node/src/{backups/catalog,jobs/migration/link}.rs \
+	'node/storage/src/*/wire.rs' $volumes/{dir/tree,shipment,snapshot}.rs node/vms/src/{backups/catalog,moves/link}.rs \
 	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases{,/shared_directory}}.rs \
 	crate:{chitchat,openraft,postcard,rmp-serde,rustic_core}
 upgrade() { tests/lab/upgrade.sh 79fd8a8; }
 
 suite debian slow 15 node/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phone_home,seed}.rs} node/metadata/src/serve \
-	node/src/{hypervisor/agent,jobs/freeze.rs} tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
+	node/hypervisor/src/agent node/vms/src/jobs/freeze.rs tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
 debian() { cargo_test --test guests datasources::; }
 
 suite browser slow 15 web/panel/{build.mjs,package-lock.json,src,test/browser} ':!*.d.ts' tests/tests/guests/panel.rs

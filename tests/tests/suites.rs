@@ -72,16 +72,16 @@ fn planted_fault_makes_its_suite_due() -> Result<()> {
     for (file, suites) in [
         ("node/storage/src/volumes/zfs/streams.rs", "zfs"),
         ("node/storage/src/volumes/rbd/fence.rs", "ceph"),
-        ("node/src/hypervisor/libvirt/apparmor.rs", "stock_12 libvirt"),
-        ("node/src/jobs/migration/source.rs", "moving"),
+        ("node/hypervisor/src/libvirt/apparmor.rs", "stock_12 libvirt"),
+        ("node/vms/src/moves/source.rs", "moving"),
         ("node/storage/src/volumes/tests/zfs.rs", "zfs"),
     ] {
         assert_eq!(copy.due_after(&format!("sed -i '0,/^ *let /s//return; &/' {file}"))?, suites, "{file}");
     }
     assert_eq!(copy.due_after(r#"sed -i '/^name = "virt"$/{n;s/"$/.1"/}' Cargo.lock"#)?, "libvirt");
-    let behind_tests = r"printf '#[cfg(test)]\nmod a {\n}\nfn b() {}\n' >> node/src/jobs/fencing.rs";
+    let behind_tests = r"printf '#[cfg(test)]\nmod a {\n}\nfn b() {}\n' >> node/vms/src/failover/fencing.rs";
     assert_eq!(copy.due_after(behind_tests)?, "ceph");
-    copy.prints("rm node/src/jobs/fencing.rs; ! tests/lab/test.sh --owed 2>&1", &["Correct the inputs of ceph"])
+    copy.prints("rm node/vms/src/failover/fencing.rs; ! tests/lab/test.sh --owed 2>&1", &["Correct the inputs of ceph"])
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn messages_comments_fakes_and_unit_tests_make_nothing_due() -> Result<()> {
         all 's,^ *//.*,&x\n// x,; s,^use .*;$,& // x,' '*.rs' '*.js'
         all 's,^ */\*\*,&x,' '*.js'
         all '1i/* x\n */' '*.rs'
-        echo x | tee node/src/jobs/migration/{.source.rs.swp,source.rs.orig} > /dev/null
+        echo x | tee node/vms/src/moves/{.source.rs.swp,source.rs.orig} > /dev/null
         all 's/^\s*# /&x/' '*.sh' '*.service' '*.toml'
         all '/^mod tests {/,/^}/s/assert/x/' '*.rs'
         all 's/^\[dependencies]/&\nx = "1"/' node/Cargo.toml

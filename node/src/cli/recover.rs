@@ -2,7 +2,6 @@
 
 use super::{advertise, input, joining_node, name, output, token};
 use crate::{
-    backups::fetch_state,
     config::Config,
     daemon::{self, NoHistory, Restore, Stopped, Survey},
 };
@@ -21,6 +20,7 @@ use waifud_api::{
 };
 use waifud_common::{causes::chain, text::decode};
 use waifud_consensus::recover::{StateCopy, takeovers};
+use waifud_vms::backups::fetch_state;
 
 /// A recovery sheet with a chain of certificates is smaller.
 const SHEET_MAX: u64 = 256 << 10;

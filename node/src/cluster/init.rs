@@ -8,7 +8,6 @@ use super::https_ca::NewCas;
 use crate::{
     config::{Config, SUBNET_PREFIX},
     host::{clock, layout::Layout, random},
-    net::{MESH, NetworkError, UsedNetwork, refuse_overlap},
 };
 use bytes::Bytes;
 use ipnet::Ipv4Net;
@@ -36,6 +35,7 @@ use waifud_model::{
     level,
     node::Node,
 };
+use waifud_net::{MESH, NetworkError, UsedNetwork, refuse_overlap};
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {

@@ -1,6 +1,5 @@
 //! The networks around this machine: the addresses to which a node announces itself, and its own address.
 
-use crate::net::MESH;
 use nix::{
     ifaddrs::getifaddrs,
     net::if_::{InterfaceFlags, if_nametoindex},
@@ -10,6 +9,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket},
 };
 use waifud_gossip::PeerTable;
+use waifud_net::MESH;
 
 /// All hosts of a link (RFC 4291): the IPv6 equivalent of a broadcast address.
 const ALL_HOSTS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);

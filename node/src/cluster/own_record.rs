@@ -9,13 +9,7 @@ use super::{
     nearby,
     proposer::NodeProposer,
 };
-use crate::{
-    devices,
-    facts::Facts,
-    host::random,
-    hypervisor::Health,
-    reconcile::{ProposeFailure, Proposer as _},
-};
+use crate::{facts::Facts, host::random};
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,
@@ -29,6 +23,7 @@ use waifud_gossip::{
     identity::{Ca, CertificateError, DirError, Identity, IdentityDir, IdentityError},
     membership::Gossip,
 };
+use waifud_hypervisor::{Health, devices};
 use waifud_model::{
     command::Command,
     host::HostCommand,
@@ -38,6 +33,7 @@ use waifud_model::{
     reject::Reject,
 };
 use waifud_tasks::{Next, Periodic, RoundError};
+use waifud_vms::reconcile::{ProposeFailure, Proposer as _};
 
 /// Delay after a failed attempt.
 const AGAIN: Duration = Duration::from_secs(5);

@@ -1,10 +1,7 @@
 //! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
 
 use super::own_record::complete_record;
-use crate::{
-    doctor::{Probe, WITHIN},
-    jobs::{Jobs, Problem},
-};
+use crate::doctor::WITHIN;
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -13,7 +10,7 @@ use tokio::{sync::watch, time::sleep};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, mutex::lock};
 use waifud_consensus::Handle;
-use waifud_control::ports::PoolReadings;
+use waifud_control::ports::{PoolReadings, Probe};
 use waifud_gossip::membership::Gossip;
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -28,6 +25,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
 use waifud_tasks::{Next, Periodic, RoundError};
+use waifud_vms::jobs::{Jobs, Problem};
 
 /// The key in gossip for the readings, as JSON.
 pub(crate) const POOLS: &str = "pools";

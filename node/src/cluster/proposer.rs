@@ -1,6 +1,5 @@
 //! Proposes commands in this node's own name.
 
-use crate::reconcile::{ProposeFailure, Proposer};
 use waifud_consensus::{Handle, Proposal, ProposeError};
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -8,6 +7,7 @@ use waifud_model::{
     digest::Blake3,
     ids::NodeId,
 };
+use waifud_vms::reconcile::{ProposeFailure, Proposer};
 
 #[derive(Debug)]
 pub struct NodeProposer {

@@ -161,7 +161,7 @@ impl Default for NetworkConfig {
             no_masquerade: Vec::new(),
             closed: Vec::new(),
             dns: Vec::new(),
-            names_listen: crate::names::DEFAULT_LISTEN,
+            names_listen: waifud_net::names::DEFAULT_LISTEN,
             mesh_port: 7444,
             tailscale: true,
         }

@@ -18,16 +18,17 @@ use crate::{
         mesh_probe::MeshProbe,
     },
     host::layout::Layout,
-    hypervisor::Hypervisor,
-    names::{NameServer, Replica, Zone},
-    net::{MESH, METADATA, OwnNetwork, TAILSCALE_SOCKET, Tailscale},
-    reconcile::Reconciler,
 };
-use std::{net::SocketAddr, net::SocketAddrV4, sync::Arc, time::Duration};
+use std::{
+    net::{SocketAddr, SocketAddrV4},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::{mpsc, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_consensus::{Handle, Liveness};
 use waifud_gossip::peers::Peers;
+use waifud_hypervisor::Hypervisor;
 use waifud_mesh::{KeyError, PacketLink, PrivateKey};
 use waifud_metadata::{
     cache::Cache,
@@ -35,7 +36,12 @@ use waifud_metadata::{
     stack::{Limits, Stack},
 };
 use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_net::{
+    MESH, METADATA, OwnNetwork, TAILSCALE_SOCKET, Tailscale,
+    names::{NameServer, Replica, Zone},
+};
 use waifud_tasks::Periodic;
+use waifud_vms::reconcile::Reconciler;
 
 /// Delay before a port that was in use is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -59,7 +65,7 @@ pub(super) struct Dependencies<'a> {
     pub(super) doctor: &'a NodeDoctor,
     pub(super) hypervisor: Arc<dyn Hypervisor>,
     pub(super) reconciler: Arc<Reconciler>,
-    pub(super) notes: Arc<crate::ahead::Notes>,
+    pub(super) notes: Arc<waifud_vms::ahead::Notes>,
     pub(super) member_state: watch::Receiver<MemberState>,
     pub(super) periodic: &'a Periodic,
 }

@@ -27,10 +27,10 @@ pub use crate::cluster::recover::{RecoverError, Replica, Restore, Stopped, repla
 pub use crate::cluster::survivors::{NoHistory, Survey, Survivor, Unasked};
 pub use crate::guests::stop_guests::{StopGuestsError, StoppedGuests};
 pub use crate::host::layout::check_mounted;
-pub use crate::jobs::{Link, Links};
-pub use crate::reconcile::override_replay::OverrideReplay;
-pub use crate::reconcile::overrides::{Override, Overrides, OverridesError};
 pub use ports::reconcile::ReplicaIntent;
 pub use run::{Hosting, RunError, run};
 pub use vm_service::{Arrivals, Machine, OtherPorts, Started, VmService};
+pub use waifud_vms::moves::{Link, Links};
+pub use waifud_vms::reconcile::override_replay::OverrideReplay;
+pub use waifud_vms::reconcile::overrides::{Override, Overrides, OverridesError};
 pub use workload::WorkloadError;

@@ -29,7 +29,7 @@ use crate::{
         recover, skew,
     },
     config::Config,
-    doctor::{NodeDoctor, Probe},
+    doctor::NodeDoctor,
     facts::{self, Facts},
     host::{clock, layout::Layout, memory, systemd, threads::PeerThread, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
@@ -38,7 +38,6 @@ use crate::{
         listen::{Https, LocalSocket},
         tailscale_certificate::TailscaleCertificate,
     },
-    notify,
 };
 use axum::{Extension, middleware::from_fn_with_state};
 use futures::future::BoxFuture;
@@ -49,7 +48,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_backup::Restic;
 use waifud_common::files;
 use waifud_consensus::{Config as ConsensusConfig, Handle, Liveness, Timing, config::VoterRule};
-use waifud_control::ports::Finder;
+use waifud_control::ports::{Finder, Probe};
 use waifud_gossip::{
     PeerTable, addresses,
     identity::{Identity, IdentityDir},
@@ -58,6 +57,7 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
+use waifud_vms::notify;
 use waifud_web::{Panel, bearer};
 
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");

@@ -19,8 +19,6 @@ use super::{
     workload::WorkloadError,
 };
 use crate::{
-    ahead::Notes,
-    backups,
     cluster::{
         https_ca::NewCas,
         join_handler::JoinTokenEncoder,
@@ -28,18 +26,7 @@ use crate::{
         proposer::NodeProposer,
     },
     config::Config,
-    console::{Consoles, SerialLogs},
-    doctor::Probe,
-    guests::usage::History,
     host::{layout::Layout, random},
-    hypervisor::{FullHypervisor, Line},
-    jobs::{Jobs, Links, Migrator, Passages},
-    net::GuestNetwork,
-    notify::Outbox,
-    reconcile::{
-        DomainDefaults, Observations, Reconciler, Services, Settings, override_replay::OverrideReplay,
-        overrides::Overrides,
-    },
 };
 use std::sync::Arc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -48,16 +35,31 @@ use waifud_common::clock::SystemClock;
 use waifud_consensus::{Handle, Storage};
 use waifud_control::{
     Control,
-    ports::{Doctor, Downloads, Images, Observer},
+    ports::{Doctor, Downloads, Images, Observer, Probe},
     templates::upstreams::Upstreams,
 };
 use waifud_gossip::membership::Gossip;
+use waifud_hypervisor::{FullHypervisor, Line, serial::SerialLogs};
 use waifud_model::{
     ids::{ClusterId, NodeId},
     name::NodeName,
 };
+use waifud_net::GuestNetwork;
 use waifud_storage::{images::ImageStore, volumes::Pools};
 use waifud_tasks::{Periodic, Tasks};
+use waifud_vms::{
+    ahead::{Notes, NotesProbe},
+    backups,
+    console::Consoles,
+    jobs::Jobs,
+    moves::{Links, Migrator, Passages},
+    notify::Outbox,
+    reconcile::{
+        DomainDefaults, Observations, Reconciler, Services, Settings, override_replay::OverrideReplay,
+        overrides::Overrides,
+    },
+    usage::History,
+};
 use waifud_web::{App, Parts, forwarder::Forwarder};
 
 /// The ports of the API that do not lead to VMs.
@@ -289,7 +291,7 @@ impl VmService {
             Arc::new(self.disks.unused_disks.clone()),
             monitor,
             Arc::new(self.backups.clone()),
-            Arc::new(notes.clone()),
+            Arc::new(NotesProbe(notes.clone())),
             Arc::new(FenceProbe { jobs: jobs.clone(), missing: Arc::default() }),
             Arc::new(DomainsProbe(self.storage.clone())),
         ];

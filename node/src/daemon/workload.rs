@@ -12,30 +12,29 @@ use super::{
 };
 use crate::{
     config::Config,
-    doctor::Probe,
     facts::Facts,
     host::layout::Layout,
-    hypervisor::{
-        Hypervisor, HypervisorError,
-        libvirt::{Libvirt, LibvirtConfig},
-    },
     images::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
-    net::{Access, LibvirtNetwork, NetworkLayout},
-    reconcile::{DomainDefaults, overrides::OverridesError},
 };
 use network_probe::NetworkProbe;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use waifud_consensus::Handle;
-use waifud_control::ports::Observer;
+use waifud_control::ports::{Observer, Probe};
 use waifud_gossip::membership::Gossip;
+use waifud_hypervisor::{
+    Hypervisor, HypervisorError,
+    libvirt::{Libvirt, LibvirtConfig},
+};
 use waifud_model::{name::PoolName, node::Node, state::ClusterInfo};
+use waifud_net::{Access, LibvirtNetwork, NetworkLayout};
 use waifud_storage::{
     images::{ImageError, Store},
     owner::Owner,
     volumes::{Claimant, Pools, VolumeError},
 };
 use waifud_tasks::Periodic;
+use waifud_vms::reconcile::{DomainDefaults, overrides::OverridesError};
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);

@@ -1,10 +1,6 @@
 //! Turns what was seen into findings: whether all is well, and if not, what that means for the VMs and how to fix it. Pure, so that
 //! every message can be tested.
 
-use crate::{
-    hypervisor::{Accel, Health},
-    net::UsedNetwork,
-};
 use ipnet::Ipv4Net;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::{
@@ -13,7 +9,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 use waifud_api::doctor::{Check, Finding};
+use waifud_hypervisor::{Accel, Health};
 use waifud_model::size::ByteSize;
+use waifud_net::UsedNetwork;
 
 /// A clock that is this far off is reported: the times in logs and events no longer show the order in which things happened.
 const CLOCK_ODD_MS: u64 = 2_000;
@@ -259,9 +257,9 @@ pub(super) fn cache(asked: Option<Result<(), String>>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hypervisor::Cause;
     use std::path::PathBuf;
     use waifud_api::doctor::Verdict;
+    use waifud_hypervisor::Cause;
 
     #[test]
     fn clock_offset_decides_the_verdict() {

@@ -4,6 +4,7 @@
 //! check that hangs is a finding of its own and does not delay the others. `judge.rs` turns what was seen into findings; it is pure.
 
 mod consensus_probe;
+mod devices;
 mod judge;
 mod probes;
 
@@ -11,8 +12,6 @@ use crate::{
     config::Config,
     facts::Facts,
     host::{clock, layout::Layout, systemd},
-    hypervisor::{Accel, Hypervisor, read_only_rules},
-    net::{MESH, conflicting},
 };
 use consensus_probe::ConsensusProbe;
 use hickory_proto::{
@@ -34,13 +33,15 @@ use tokio::{net::UdpSocket, sync::watch};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, clock::timestamp, files};
 use waifud_consensus::{Handle, Liveness};
-use waifud_control::ports::{DiskSpace, Doctor, HostReadings};
+use waifud_control::ports::{DiskSpace, Doctor, HostReadings, Probe};
 use waifud_gossip::identity::Identity;
+use waifud_hypervisor::{Accel, Hypervisor, read_only_rules};
 use waifud_macros::async_trait;
 use waifud_metadata::cache::Cache;
 use waifud_model::{ids::NodeId, size::ByteSize};
+use waifud_net::{MESH, conflicting};
 
-pub(crate) use probes::Probe;
+pub(crate) use devices::DevicesProbe;
 
 /// Time limit of a check. Whatever works answers within milliseconds, and the user waits for the slowest check.
 pub(crate) const WITHIN: Duration = Duration::from_secs(2);
@@ -265,7 +266,7 @@ async fn ask_names(server: SocketAddr) -> io::Result<()> {
     let socket = UdpSocket::bind((IpAddr::from([0, 0, 0, 0]), 0)).await?;
     socket.connect(server).await?;
     let mut question = Message::query();
-    let name = Name::from_ascii(format!("{}.", crate::net::DOMAIN)).map_err(io::Error::other)?;
+    let name = Name::from_ascii(format!("{}.", waifud_net::DOMAIN)).map_err(io::Error::other)?;
     question.add_query(Query::query(name, RecordType::SOA));
     socket.send(&question.to_vec().map_err(io::Error::other)?).await?;
     let mut answer = [0; ANSWER_MAX];
@@ -294,7 +295,7 @@ mod tests {
                 let mut question = [0; ANSWER_MAX];
                 let (length, asker) = socket.recv_from(&mut question).await.unwrap();
                 let mut message = Message::from_vec(&question[..length]).unwrap();
-                assert_eq!(message.queries[0].name().to_string(), format!("{}.", crate::net::DOMAIN));
+                assert_eq!(message.queries[0].name().to_string(), format!("{}.", waifud_net::DOMAIN));
                 message.metadata.message_type = MessageType::Response;
                 (message.metadata.authoritative, message.metadata.response_code) = (is_ours, code);
                 socket.send_to(&message.to_vec().unwrap(), asker).await.unwrap();

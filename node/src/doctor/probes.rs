@@ -9,17 +9,7 @@ use std::{
 };
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
-
-/// A part of the daemon that can examine itself.
-#[async_trait]
-pub(crate) trait Probe: Send + Sync + Debug {
-    /// The topic under which the doctor lists its findings, for example `mesh`.
-    fn topic(&self) -> &'static str;
-
-    /// Its findings, good ones included. Must not change anything.
-    async fn findings(&self) -> Vec<Finding>;
-}
+use waifud_control::ports::Probe;
 
 #[derive(Debug, Default)]
 pub(super) struct Probes(Mutex<Vec<Arc<dyn Probe>>>);
@@ -46,6 +36,7 @@ impl Probes {
 mod tests {
     use super::*;
     use std::future;
+    use waifud_macros::async_trait;
 
     #[derive(Debug)]
     struct Hangs;

@@ -8,11 +8,6 @@
 //! When a guest reports that cloud-init has finished, this is recorded in the domain's metadata, where reconcile reads it.
 
 use super::instance;
-use crate::{
-    ahead::Notes,
-    hypervisor::{Domain, Hypervisor, HypervisorError},
-    reconcile::Reconciler,
-};
 use std::{
     collections::HashMap,
     error::Error,
@@ -24,12 +19,14 @@ use tokio::{sync::watch, time::Instant};
 use waifud_cloudinit::Documents;
 use waifud_common::mutex::lock;
 use waifud_consensus::{Applied, Handle, ReadError};
+use waifud_hypervisor::{Domain, Hypervisor, HypervisorError};
 use waifud_macros::async_trait;
 use waifud_metadata::{
     cache::Cache,
     serve::{Guests, GuestsError},
 };
 use waifud_model::ids::{Generation, NodeId, VmId};
+use waifud_vms::{ahead::Notes, reconcile::Reconciler};
 
 /// How long an address without a VM is remembered as such.
 const NOBODY_FOR: Duration = Duration::from_secs(1);

@@ -1,19 +1,17 @@
 //! Registers this node's guests outside of waifud: their names with systemd-resolved, their subnet with tailscaled. Also warns of host
 //! routes that conflict with the guests' networks. Level-triggered; nothing else waits for it.
 
-use crate::{
-    cluster::membership::MemberState,
-    net::{
-        Advertised, OwnNetwork, Registered, Registration, Resolved, Tailscale, TailscaleError, UsedNetwork,
-        conflicting, reach_by,
-    },
-};
+use crate::cluster::membership::MemberState;
 use ipnet::Ipv4Net;
 use std::{error::Error, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::Handle;
 use waifud_model::network;
+use waifud_net::{
+    Advertised, OwnNetwork, Registered, Registration, Resolved, Tailscale, TailscaleError, UsedNetwork, conflicting,
+    reach_by,
+};
 
 /// How often to check the registrations: tailscaled and resolved lose them when they restart.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -3,7 +3,6 @@
 //! In: the senders of ARP and neighbour discovery, which the firewall notes by MAC address. Out: one gossip value for each
 //! guest. A guest chooses what it sends, so these addresses are only shown, and enter no rule.
 
-use crate::{hypervisor::Hypervisor, net::lan_senders, reconcile::cards};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -13,11 +12,14 @@ use std::{
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
+use waifud_hypervisor::Hypervisor;
 use waifud_model::{
     ids::{NodeId, VmId},
     time::Timestamp,
 };
+use waifud_net::lan_senders;
 use waifud_tasks::{Next, Periodic, RoundError};
+use waifud_vms::reconcile::cards;
 
 /// The gossip keys begin like this, and end with a VM's id. Each value has addresses, separated by spaces.
 pub(crate) const LAN: &str = "lan/";

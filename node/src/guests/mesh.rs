@@ -10,10 +10,7 @@
 //!                                                  └──> host::ensure     rules, routes, sysctls; again every LOOK
 //! ```
 
-use crate::{
-    cluster::own_record,
-    net::{Members, OwnNetwork},
-};
+use crate::cluster::own_record;
 use std::{collections::BTreeMap, error::Error, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
@@ -29,6 +26,7 @@ use waifud_model::{
     mesh::{MeshEnd, MeshKey},
     node::Node,
 };
+use waifud_net::{Members, OwnNetwork};
 
 /// Minimum time between two reads of the replica. A new node's guests are reachable within this time, and a busy cluster causes few
 /// reads.

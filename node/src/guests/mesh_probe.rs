@@ -8,7 +8,6 @@
 //! needs no port or permission of its own. After the first six, Linux sends only one rejection a second, so few packets must be enough.
 
 use super::mesh::Running;
-use crate::{doctor::Probe, net::OwnNetwork};
 use futures::future::join_all;
 use std::{
     collections::BTreeSet,
@@ -19,9 +18,11 @@ use std::{
 use tokio::{net::UdpSocket, sync::watch, time::timeout};
 use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_consensus::Liveness;
+use waifud_control::ports::Probe;
 use waifud_macros::async_trait;
 use waifud_mesh::PeerStatus;
 use waifud_model::{name::NodeName, network};
+use waifud_net::OwnNetwork;
 
 /// Time limit for the largest packet, and then for all others together. Both fit within the limit of a probe.
 const LARGEST_WITHIN: Duration = Duration::from_millis(800);

@@ -12,15 +12,7 @@
 //!                                                 └── grace is over ──> switch them off
 //! ```
 
-use crate::{
-    config::Config,
-    host::layout::Layout,
-    hypervisor::{
-        Domain, Hypervisor, HypervisorError,
-        libvirt::{Libvirt, LibvirtConfig},
-    },
-    jobs::Passages,
-};
+use crate::{config::Config, host::layout::Layout};
 use std::{
     collections::{BTreeMap, BTreeSet},
     os::unix::net::UnixStream,
@@ -29,7 +21,12 @@ use std::{
 };
 use tokio::time::{Instant, timeout};
 use waifud_gossip::identity::{DirError, IdentityDir};
+use waifud_hypervisor::{
+    Domain, Hypervisor, HypervisorError,
+    libvirt::{Libvirt, LibvirtConfig},
+};
 use waifud_model::{ids::VmId, name::VmName};
+use waifud_vms::moves::Passages;
 
 /// A guest that was still booting may have missed the shutdown request, so it is repeated after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
@@ -183,7 +180,7 @@ fn active(domains: &[Domain]) -> Vec<VmId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hypervisor::{DomainState, PauseReason, fake::FakeHypervisor};
+    use waifud_hypervisor::{DomainState, PauseReason, fake::FakeHypervisor};
 
     const GRACE: Duration = Duration::from_secs(60);
 
@@ -214,7 +211,7 @@ mod tests {
     async fn guest_runs_until_those_that_start_after_it_are_off() {
         let hypervisor = host(&[]);
         for (seed, name, after) in [(1, "nas", ""), (2, "app", "nas")] {
-            let mut spec = crate::hypervisor::xml::tests::spec();
+            let mut spec = waifud_hypervisor::fake::sample::spec();
             (spec.vm, spec.title, spec.extras.start_after) = (vm(seed), name.parse().unwrap(), after.parse().unwrap());
             hypervisor.define(&spec).await.unwrap();
             hypervisor.start(spec.vm, spec.generation, Default::default()).await.unwrap();

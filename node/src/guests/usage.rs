@@ -3,21 +3,18 @@
 //! In: the hypervisor's bulk statistics, and `/proc`. Out: a few gossip values with CPU and memory, and the last week of
 //! the node and each guest for requests to this node. While the hypervisor does not answer, the guests' values are withdrawn.
 
-mod history;
 mod host;
-mod series;
 
-pub(crate) use history::History;
-
-use crate::hypervisor::Hypervisor;
 use host::HostMeter;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_gossip::membership::Gossip;
+use waifud_hypervisor::Hypervisor;
 use waifud_model::observed::VmUsage;
 use waifud_tasks::{Next, Periodic, RoundError};
+use waifud_vms::usage::History;
 
 /// The gossip key for what the whole node uses, as JSON.
 pub(crate) const NODE_USAGE: &str = "node/usage";

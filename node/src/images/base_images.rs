@@ -4,7 +4,7 @@
 //! Checking all images costs a few system calls each. Only changed files are read, and one unchanged file each day.
 
 use super::{announce, findings};
-use crate::{cluster::keys::IMAGE_ROOM, doctor::Probe, host::clock};
+use crate::{cluster::keys::IMAGE_ROOM, host::clock};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -12,14 +12,16 @@ use std::{
 };
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::causes::chain;
-use waifud_common::mutex::lock;
+use waifud_common::{causes::chain, mutex::lock};
 use waifud_consensus::Handle;
+use waifud_control::ports::Probe;
 use waifud_gossip::membership::Gossip;
 use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, ids::NodeId, observed::image_key, template::TemplateVersion};
-use waifud_storage::images::{Dependents, ImageError, ImageStore as _, Store, check_confinement};
-use waifud_storage::volumes::Pools;
+use waifud_storage::{
+    images::{Dependents, ImageError, ImageStore as _, Store, check_confinement},
+    volumes::Pools,
+};
 use waifud_tasks::{Next, Periodic};
 
 /// How often to check the image files for changes. After an accidental deletion, the guests that need the file may stop soon.

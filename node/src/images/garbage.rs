@@ -2,7 +2,6 @@
 //! [`Store`]. An image must only be deleted if an up-to-date replica does not list it, nothing here depends on it, and its template was
 //! deleted or never added: a state that was restored from a backup does not contain the newest templates.
 
-use crate::hypervisor::FullHypervisor;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -12,9 +11,12 @@ use tokio::time::Instant;
 use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
+use waifud_hypervisor::FullHypervisor;
 use waifud_model::{digest::Blake3, observed::image_key};
-use waifud_storage::images::{Dependents, Store};
-use waifud_storage::volumes::Pools;
+use waifud_storage::{
+    images::{Dependents, Store},
+    volumes::Pools,
+};
 use waifud_tasks::{Next, Periodic};
 
 /// An import is in the store before its template is in the state, so younger images are kept.

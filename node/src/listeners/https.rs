@@ -6,11 +6,7 @@
 //! Tailscale.
 
 use super::tailscale_certificate::TailscaleCertificate;
-use crate::{
-    cluster::https_ca::HttpsCas,
-    config::Config,
-    net::{TAILSCALE_SOCKET, Tailscale},
-};
+use crate::{cluster::https_ca::HttpsCas, config::Config};
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::{
     ServerConfig,
@@ -28,10 +24,10 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio_rustls::TlsAcceptor;
-use waifud_common::causes::chain;
-use waifud_common::mutex::lock;
+use waifud_common::{causes::chain, mutex::lock};
 use waifud_gossip::{PeerTableWatch, membership::Gossip};
 use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node};
+use waifud_net::{TAILSCALE_SOCKET, Tailscale};
 use waifud_tasks::{Next, Periodic};
 
 /// The age at which a certificate is replaced; it is valid for three times as long.

@@ -1,6 +1,5 @@
 //! The certificate that tailscaled gets for this machine's name in its network. Browsers trust it.
 
-use crate::net::Tailscale;
 use rustls::{
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
@@ -11,6 +10,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 use waifud_common::mutex::lock;
+use waifud_net::Tailscale;
 
 type Named = (String, Arc<CertifiedKey>);
 

@@ -155,6 +155,16 @@ pub trait Doctor: Send + Sync + fmt::Debug {
     }
 }
 
+/// A part of the daemon that can examine itself.
+#[async_trait]
+pub trait Probe: Send + Sync + fmt::Debug {
+    /// The topic under which the doctor lists its findings, for example `mesh`.
+    fn topic(&self) -> &'static str;
+
+    /// Its findings, good ones included. Must not change anything.
+    async fn findings(&self) -> Vec<Finding>;
+}
+
 pub trait JoinTokens: Send + Sync + fmt::Debug {
     /// Generates a secret for the token `id`, and encodes the token's text for the new machine.
     ///

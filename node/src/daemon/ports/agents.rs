@@ -1,12 +1,6 @@
 //! Gives the web crate access to the agents in this node's guests, once this node can run guests.
 
-use crate::{
-    host::random,
-    hypervisor::{
-        AgentError, Hypervisor,
-        agent::{self, Agent, AgentInfo},
-    },
-};
+use crate::host::random;
 use bytes::Bytes;
 use futures::{
     StreamExt as _,
@@ -22,6 +16,10 @@ use tokio::sync::mpsc;
 use waifud_api::agent::{ExecOutput, ExecRequest, GuestAgent};
 use waifud_common::mutex::lock;
 use waifud_control::ports::{AgentError as PortError, GuestAgents, NewFile};
+use waifud_hypervisor::{
+    AgentError, Hypervisor,
+    agent::{self, Agent, AgentInfo},
+};
 use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
 
@@ -137,7 +135,7 @@ fn refused(error: AgentError) -> PortError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hypervisor::fake::{FakeHypervisor, HypervisorOp};
+    use waifud_hypervisor::fake::{FakeHypervisor, HypervisorOp};
 
     #[tokio::test]
     async fn agent_is_asked_once_for_many_callers() {

@@ -1,11 +1,5 @@
 //! Gives the web crate this node's part in backups.
 
-use crate::{
-    backups::{self, Backups, Error},
-    doctor::Probe,
-    jobs::JobError,
-    reconcile::ProposeFailure,
-};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use waifud_api::{
@@ -17,7 +11,7 @@ use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
 };
-use waifud_control::ports::{self, BackupsError, Upload, WantedRepository};
+use waifud_control::ports::{self, BackupsError, Probe, Upload, WantedRepository};
 use waifud_macros::async_trait;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
@@ -28,6 +22,7 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_tasks::{Periodic, Task};
+use waifud_vms::backups::{self, Backups, Error};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -71,24 +66,6 @@ impl Probe for NodeBackups {
     async fn findings(&self) -> Vec<Finding> {
         let finding = self.started.get().and_then(|backups| backups.pace.finding(SystemClock.now()));
         finding.into_iter().map(|finding| finding.about(self.topic())).collect()
-    }
-}
-
-impl From<Error> for BackupsError {
-    fn from(error: Error) -> Self {
-        let kind = match &error {
-            Error::Repository(BackupError::Location(_) | BackupError::Unsupported(_))
-            | Error::ReadOnly(_)
-            | Error::Drill => Self::Invalid,
-            Error::Repository(BackupError::WrongPassword) => Self::WrongPassword,
-            Error::Repository(BackupError::NoFile(_)) | Error::NoTarget(_) => Self::Missing,
-            Error::Repository(BackupError::Locked(_) | BackupError::Cancelled)
-            | Error::Job(JobError::Cancelled | JobError::Deleted | JobError::NotReady)
-            | Error::Propose(ProposeFailure::NotNow(_))
-            | Error::Claimed => Self::NotNow,
-            _ => Self::Failed,
-        };
-        kind(chain(&error))
     }
 }
 
@@ -168,10 +145,10 @@ impl ports::Backups for NodeBackups {
     }
 
     fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError> {
-        crate::notify::check(settings).map_err(BackupsError::Invalid)
+        waifud_vms::notify::check(settings).map_err(BackupsError::Invalid)
     }
 
     async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError> {
-        crate::notify::test(settings).await.map_err(BackupsError::Failed)
+        waifud_vms::notify::test(settings).await.map_err(BackupsError::Failed)
     }
 }

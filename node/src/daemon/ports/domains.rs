@@ -1,16 +1,13 @@
 //! Gives the web crate the libvirt domains of this node that are no VMs, and lets the doctor mention them.
 
 use super::storage::{NodeStorage, failed};
-use crate::{
-    doctor::Probe,
-    import::{Findings, Reading},
-};
 use waifud_api::{
     doctor::{Check, Finding},
     domain::Domain,
 };
 use waifud_common::causes::chain;
-use waifud_control::ports::{Domains, OwnDomain, StorageError};
+use waifud_control::ports::{Domains, OwnDomain, Probe, StorageError};
+use waifud_hypervisor::import::{Findings, Reading};
 use waifud_macros::async_trait;
 use waifud_model::{node::Node, vm::Vm};
 

@@ -1,12 +1,13 @@
 //! Gives the web crate the devices and the time zones of this machine.
 
-use crate::{config::Config, devices};
+use crate::config::Config;
 use std::path::PathBuf;
 use waifud_api::{
     device::{DeviceChoice, FoundDevice},
     problem::ProblemCode,
 };
 use waifud_control::ports::HostHardware;
+use waifud_hypervisor::devices;
 use waifud_macros::async_trait;
 use waifud_model::{
     hardware::TimeZone,

@@ -1,16 +1,13 @@
 //! Carries the moves of VMs over QUIC.
 
-use crate::{
-    daemon::Arrivals,
-    host::threads::PeerThread,
-    hypervisor::Line,
-    jobs::{Link, Links},
-};
+use crate::{daemon::Arrivals, host::threads::PeerThread};
 use std::io;
 use tokio::sync::OnceCell;
 use waifud_gossip::peers::{BulkConnection, PeerStream, Peers, Protocol, Service};
+use waifud_hypervisor::Line;
 use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
+use waifud_vms::moves::{Link, Links};
 
 #[derive(Debug)]
 pub(crate) struct PeerLinks {
@@ -34,14 +31,18 @@ impl Links for PeerLinks {
     async fn connect(&self, to: NodeId) -> io::Result<Box<dyn Link>> {
         let thread = self.thread.get_or_try_init(async || PeerThread::start("waifud-bulk")).await?;
         let peers = self.peers.clone();
-        Ok(Box::new(thread.run(async move { peers.connect_bulk(to).await }).await.map_err(io::Error::other)?))
+        let connection = thread.run(async move { peers.connect_bulk(to).await }).await.map_err(io::Error::other)?;
+        Ok(Box::new(PeerLink(connection)))
     }
 }
 
+#[derive(Debug)]
+struct PeerLink(BulkConnection);
+
 #[async_trait]
-impl Link for BulkConnection {
+impl Link for PeerLink {
     async fn open(&self) -> io::Result<Box<dyn Line>> {
-        Self::open(self, Protocol::Migration).await.map(line).map_err(io::Error::other)
+        self.0.open(Protocol::Migration).await.map(line).map_err(io::Error::other)
     }
 }
 

@@ -11,10 +11,7 @@ use crate::{
         new_members,
         pool_monitor::POOLS,
     },
-    guests::{
-        lan::LAN,
-        usage::{History, NODE_USAGE},
-    },
+    guests::{lan::LAN, usage::NODE_USAGE},
     host::clock,
     listeners::https::PANEL,
 };
@@ -40,6 +37,7 @@ use waifud_model::{
     size::ByteSize,
     time::Timestamp,
 };
+use waifud_vms::usage::History;
 
 /// Changes that are closer together than this are published as one. When a node with a thousand VMs starts, that is a thousand
 /// changes in gossip but one to a person.

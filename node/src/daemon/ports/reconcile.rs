@@ -1,17 +1,7 @@
 //! Connects reconcile with the cluster: the VMs wanted on this node come from the replica, reports go to the log, and observations to
 //! gossip. Also gives the web crate access to what reconcile knows.
 
-use crate::{
-    ahead::Notes,
-    cluster::copy_check::CopyCheck,
-    guests::instance,
-    host::clock,
-    reconcile::{
-        DesiredVm, Intent, IntentError, Observations, Reconciler, START_AFTER_AT_MOST, VmLocation, VmStatus,
-        answer_file,
-        overrides::{Override, Overrides},
-    },
-};
+use crate::{cluster::copy_check::CopyCheck, guests::instance, host::clock};
 use futures::StreamExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -42,6 +32,14 @@ use waifud_model::{
     vm::{Desired, ImageRef, Phase, Vm},
 };
 use waifud_storage::volumes::DataVolume;
+use waifud_vms::{
+    ahead::Notes,
+    reconcile::{
+        DesiredVm, Intent, IntentError, Observations, Reconciler, START_AFTER_AT_MOST, VmLocation, VmStatus,
+        answer_file,
+        overrides::{Override, Overrides},
+    },
+};
 
 /// Time limit for checking whether a VM was really deleted. Only a clean-up waits for the answer.
 const FATE_WITHIN: Duration = Duration::from_secs(5);

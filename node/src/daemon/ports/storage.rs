@@ -1,6 +1,5 @@
 //! Gives the web crate the snapshots and jobs of this node's VMs.
 
-use crate::jobs::{JobError, Jobs, Migrator, SAFETY_KEPT_FOR, why_undeletable};
 use futures::TryStreamExt as _;
 use std::{collections::BTreeMap, fs::File, sync::Arc, time::Duration};
 use tokio::{
@@ -38,6 +37,10 @@ use waifud_storage::{
     },
 };
 use waifud_tasks::Task;
+use waifud_vms::{
+    jobs::{JobError, Jobs, SAFETY_KEPT_FOR, why_undeletable},
+    moves::Migrator,
+};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -241,7 +244,7 @@ impl Storage for NodeStorage {
         self.jobs()
             .await?
             .pools
-            .keep_variables(vm, 1, crate::jobs::Pair { variables, tpm }.pack())
+            .keep_variables(vm, 1, waifud_vms::jobs::Pair { variables, tpm }.pack())
             .await
             .map_err(failed)
     }

@@ -2,13 +2,13 @@
 //! may be the only copy of some data.
 
 use super::storage::NodeStorage;
-use crate::{ahead::Notes, doctor::Probe};
 use std::{collections::BTreeSet, error::Error};
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{
     Handle,
     state::{BySubject, EventQuery, ReadError, SubjectKey, View},
 };
+use waifud_control::ports::Probe;
 use waifud_macros::async_trait;
 use waifud_model::{
     event::Subject,
@@ -18,6 +18,7 @@ use waifud_model::{
     storage::{Ahead, Lead},
 };
 use waifud_storage::volumes::DiskFile;
+use waifud_vms::ahead::Notes;
 
 /// Maximum number of disks to list; the rest is only counted.
 const SHOWN: usize = 10;

@@ -5,8 +5,7 @@ use crate::{
     cluster::{membership::MemberState, own_record},
     config::Config,
     daemon::{guest_services, vm_service::Started, workload::Workload},
-    devices::DevicesProbe,
-    doctor::{NodeDoctor, Probe},
+    doctor::{DevicesProbe, NodeDoctor},
     facts::Facts,
     guests::{
         lan,
@@ -19,7 +18,7 @@ use futures::future::{BoxFuture, LocalBoxFuture};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use waifud_control::ports::Observer;
+use waifud_control::ports::{Observer, Probe};
 use waifud_model::{node::Node, state::ClusterInfo};
 use waifud_storage::{images::Store, owner::Owner};
 

@@ -3,14 +3,14 @@
 //! Packet filters, routes and the services for guests all name the bridge, so the whole daemon must use the one that
 //! the guests are on. The doctor reports the setting that waits.
 
-use crate::{doctor::Probe, net};
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
+use waifud_control::ports::Probe;
 use waifud_macros::async_trait;
 
 /// Replaces the `configured` bridge if guests use another one. Then returns the probe that reports it.
 pub(super) fn keep(configured: &mut String) -> Option<Arc<dyn Probe>> {
-    let used = net::bridge_with_guests().filter(|used| used != configured)?;
+    let used = waifud_net::bridge_with_guests().filter(|used| used != configured)?;
     let seen = format!("[network] bridge is {configured}, but running guests use {used}");
     tracing::warn!("{seen}; the old bridge stays in use");
     *configured = used;

@@ -1,9 +1,9 @@
 //! Reads what the whole machine uses from `/proc/stat` and `/proc/meminfo` (`proc(5)`).
 
-use super::history::percent;
 use std::fs;
 use waifud_api::usage::NodeUsage;
 use waifud_model::size::ByteSize;
+use waifud_vms::usage::percent;
 
 /// The busy and all ticks at the last measurement. The first one is the average since the boot.
 #[derive(Debug, Default)]

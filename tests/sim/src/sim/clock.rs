@@ -67,7 +67,7 @@ impl WallClock {
     }
 }
 
-impl waifud_node::reconcile::Clock for WallClock {
+impl waifud_vms::reconcile::Clock for WallClock {
     fn now(&self) -> Timestamp {
         Self::now(self)
     }

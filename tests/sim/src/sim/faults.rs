@@ -4,11 +4,9 @@
 use super::{fabric::Quality, host::Host, planted::Planted, power::Unsynced, rng::SimRng, world::World};
 use anyhow::Result;
 use std::time::Duration;
+use waifud_hypervisor::{PauseReason, fake::HypervisorOp};
 use waifud_model::ids::NodeId;
-use waifud_node::{
-    hypervisor::{PauseReason, fake::HypervisorOp},
-    net::fake::NetworkOp,
-};
+use waifud_net::fake::NetworkOp;
 use waifud_storage::{images::fake::ImageOp, volumes::fake::VolumeOp};
 
 /// Large clock errors in milliseconds. A leader must step down if its clock is more than five minutes off. An empty battery can

@@ -17,8 +17,9 @@ use waifud_model::{
     observed::VmObservation,
     time::Timestamp,
 };
-use waifud_node::{daemon::PublishPools, reconcile::Observations};
+use waifud_node::daemon::PublishPools;
 use waifud_tasks::RoundError;
+use waifud_vms::reconcile::Observations;
 
 /// The time between two rounds.
 pub(crate) const ROUND: Duration = Duration::from_millis(250);

@@ -2,6 +2,7 @@
 
 use super::clock::WallClock;
 use std::{net::Ipv4Addr, path::PathBuf, sync::Arc};
+use waifud_hypervisor::fake::FakeHypervisor;
 use waifud_model::{
     command::NewNode,
     digest::Fingerprint,
@@ -10,7 +11,7 @@ use waifud_model::{
     node::{Arch, Capacity},
     size::ByteSize,
 };
-use waifud_node::{hypervisor::fake::FakeHypervisor, net::fake::FakeNetwork};
+use waifud_net::fake::FakeNetwork;
 use waifud_storage::{images::fake::FakeImages, volumes::fake::FakeVolumes};
 
 #[derive(Debug, Clone)]

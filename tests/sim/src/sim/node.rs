@@ -5,12 +5,10 @@ use anyhow::{Context, Result};
 use std::{path::PathBuf, sync::Arc};
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::{Config, Handle, SnapshotRule, Storage};
+use waifud_hypervisor::Accel;
 use waifud_model::node::Arch;
-use waifud_node::{
-    daemon::{NodeProposer, OverrideReplay, Overrides, ReplicaIntent},
-    hypervisor::Accel,
-    reconcile::{DomainDefaults, Reconciler, Services, Settings},
-};
+use waifud_node::daemon::{NodeProposer, OverrideReplay, Overrides, ReplicaIntent};
+use waifud_vms::reconcile::{DomainDefaults, Reconciler, Services, Settings};
 
 /// Small, so that a node that was away for some seconds needs a snapshot.
 const SNAPSHOTS: SnapshotRule = SnapshotRule { every: 20, keep: 5 };
@@ -52,7 +50,7 @@ impl Node {
         let intent = Arc::new(ReplicaIntent::new(host.id, handle.clone(), 1420, Arc::clone(&overrides)));
         let proposer = Arc::new(NodeProposer::new(host.id, handle.clone()));
         let services = Services {
-            jobs: Arc::new(waifud_node::reconcile::NoDiskJobs),
+            jobs: Arc::new(waifud_vms::reconcile::NoDiskJobs),
             hypervisor: ports::hypervisor(Arc::new(host.hypervisor.clone()), planted),
             volumes: ports::volumes(host.volumes.clone(), planted),
             images: host.images.clone(),

@@ -8,6 +8,9 @@ use std::{
 };
 use tokio::sync::{broadcast, watch};
 use waifud_consensus::Handle;
+use waifud_hypervisor::{
+    Adjustment, Domain, DomainEvent, DomainSpec, Health, Hypervisor, HypervisorError, Line, Nic, StartMode, Usage,
+};
 use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
@@ -15,13 +18,8 @@ use waifud_model::{
     template::ImageFormat,
     vm::Vm,
 };
-use waifud_node::{
-    hypervisor::{
-        Adjustment, Domain, DomainEvent, DomainSpec, Health, Hypervisor, HypervisorError, Line, Nic, StartMode, Usage,
-    },
-    reconcile::{DesiredVm, Intent, IntentError, VmLocation},
-};
 use waifud_storage::volumes::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes};
+use waifud_vms::reconcile::{DesiredVm, Intent, IntentError, VmLocation};
 
 /// The node's desired state; a planted bug adds the VMs of other owners or hides reboots.
 pub(crate) fn intent(real: Arc<dyn Intent>, consensus: Handle, planted: Option<Planted>) -> Arc<dyn Intent> {

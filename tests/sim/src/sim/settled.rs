@@ -7,13 +7,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
 };
+use waifud_hypervisor::{Boot, Domain, DomainSpec, DomainState, Hypervisor as _, Live, OffReason};
 use waifud_model::{
     ids::VmId,
     observed::{Waiting, Waits},
     size::ByteSize,
     vm::{Desired, Phase, RestartPolicy, Vm},
 };
-use waifud_node::hypervisor::{Boot, Domain, DomainSpec, DomainState, Hypervisor as _, Live, OffReason};
 use waifud_storage::volumes::{DataVolume, Disks, Volumes as _};
 
 /// The first difference between the host and the record. Without a record, nothing of the VM may be left. `reported` has the

@@ -1,7 +1,7 @@
 //! waifud never changes foreign domains.
 
 use super::{ClusterView, Invariant};
-use waifud_node::hypervisor::{DomainState, OffReason};
+use waifud_hypervisor::{DomainState, OffReason};
 
 /// Each host has a foreign domain, which runs unless the host has lost power.
 #[derive(Debug)]

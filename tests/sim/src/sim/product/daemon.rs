@@ -28,6 +28,7 @@ use waifud_api::{doctor::Finding, vm::Fetching};
 use waifud_backup::fake::FakeTarget;
 use waifud_consensus::{Handle, Timing};
 use waifud_control::ports::{Doctor, Downloads, Images, ImportError, Imported, Upload};
+use waifud_hypervisor::{Accel, fake::FakeHypervisor};
 use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
@@ -39,12 +40,10 @@ use waifud_model::{
     storage::{NodePools, PoolKind},
     template::{Progress, RemoteFile, RemoteHead, TemplateVersion, Validator},
 };
+use waifud_net::fake::FakeNetwork;
 use waifud_node::{
     config::Config,
     daemon::{Arrivals, Machine, OtherPorts, Started, VmService},
-    hypervisor::{self, Accel, fake::FakeHypervisor},
-    net::fake::FakeNetwork,
-    reconcile::{Clock as _, DomainDefaults, SystemClock},
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
@@ -54,6 +53,7 @@ use waifud_storage::{
         fake_files::{FakeFiles, Flaw},
     },
 };
+use waifud_vms::reconcile::{Clock as _, DomainDefaults, SystemClock};
 
 pub(super) const CLUSTER: [u8; 16] = [7; 16];
 /// The pools of each machine, and their directories.
@@ -126,7 +126,7 @@ impl Network {
     }
 
     /// Lets a node serve a stream of a move. None if its daemon does not run.
-    pub(super) fn arrive(&self, from: NodeId, at: NodeId, line: Box<dyn hypervisor::Line>) -> Option<()> {
+    pub(super) fn arrive(&self, from: NodeId, at: NodeId, line: Box<dyn waifud_hypervisor::Line>) -> Option<()> {
         let (runtime, _, arrivals) = lock(&self.routers).get(&at).cloned()?;
         runtime.spawn(async move { arrivals.serve(from, line).await });
         Some(())

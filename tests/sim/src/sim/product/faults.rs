@@ -7,12 +7,13 @@ use super::{
     user::User,
 };
 use crate::sim::power::Unsynced;
+use Fault::*;
 use anyhow::Result;
 use serde_json::Value;
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 use waifud_api::{disk::Unrecorded, vm::Vm};
+use waifud_hypervisor::fake::HypervisorOp;
 use waifud_model::{command::Command, labels::LabelPatch};
-use waifud_node::hypervisor::fake::HypervisorOp;
 use waifud_tasks::Kind;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,8 +33,6 @@ pub(super) enum Fault {
     TargetAway,
     TargetFull,
 }
-
-use Fault::*;
 
 /// Crashes are the most frequent.
 const FAULTS: [Fault; 16] = [

@@ -15,8 +15,8 @@ use waifud_api::{
     snapshot::{Snapshot, VmDisks},
     vm::Vm,
 };
+use waifud_hypervisor::DomainState;
 use waifud_model::{ids::VmId, observed::VmState, vm::Phase};
-use waifud_node::hypervisor::DomainState;
 use waifud_storage::volumes::{SnapshotKind, fake_files::SECTOR};
 
 /// The rest of that time is for the command.

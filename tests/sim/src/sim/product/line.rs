@@ -11,10 +11,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
-use waifud_node::{
-    daemon::{Link, Links},
-    hypervisor,
-};
+use waifud_node::daemon::{Link, Links};
 use waifud_web::{
     Caller,
     forwarder::{ForwardError, Forwarder},
@@ -73,7 +70,7 @@ struct Connection {
 
 #[async_trait]
 impl Link for Connection {
-    async fn open(&self) -> io::Result<Box<dyn hypervisor::Line>> {
+    async fn open(&self) -> io::Result<Box<dyn waifud_hypervisor::Line>> {
         let ((near, mut here), (mut there, far)) = (duplex(WINDOW), duplex(WINDOW));
         let (line, to, closed) = (self.line.clone(), self.to, self.open.token().clone());
         line.network.arrive(line.from, to, Box::new(far)).ok_or(io::ErrorKind::ConnectionRefused)?;

@@ -1,0 +1,133 @@
+//! What guests with disks on Ceph need of libvirt: a key, and lanes of their own.
+//!
+//! While Ceph hangs, so does every call that reaches such a guest's QEMU, and then the reading of its XML.
+//! On the usual lanes, it would hold up all guests.
+
+use super::{
+    Libvirt,
+    explain::is,
+    lane::Lane,
+    opener,
+    session::{Result, Session, failed},
+};
+use crate::{Cause, Domain, HypervisorError, Usage, xml::ceph_secret};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use std::{collections::btree_map::Entry, sync::Arc, time::Duration};
+use virt::{error::ErrorNumber, sys};
+use waifud_common::mutex::lock;
+use waifud_model::ids::VmId;
+use waifud_storage::volumes::CephAccess;
+
+const LOOK: &str = "look at a domain";
+/// How long a query waits for such a guest. Its state is known without it.
+const LOOK_WITHIN: Duration = Duration::from_secs(5);
+
+/// Whether a domain's XML, as libvirt prints it, names a disk on Ceph.
+pub(super) fn names_ceph(xml: &str) -> bool {
+    xml.contains("<source protocol='rbd'")
+}
+
+impl Libvirt {
+    /// A lane that is opened on first use. Its health is not reported.
+    pub(super) fn rare_lane(&self, name: &'static str, on_ceph: bool) -> Result<Arc<Lane>> {
+        Ok(Arc::clone(match lock(&self.rare).entry((name, on_ceph)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(Arc::new(Lane::start(name, opener(&self.config, &self.marks, None), Arc::new(|_| ()))?))
+            }
+        }))
+    }
+
+    /// The lane with this name for a guest.
+    pub(super) fn lane_of(&self, vm: VmId, name: &'static str) -> Result<Arc<Lane>> {
+        let is_marked = lock(&self.marks).get(&vm).is_some_and(|one| one.as_ref().is_some_and(|one| one.mark.on_ceph));
+        match (name, is_marked || lock(&self.on_ceph).contains(&vm)) {
+            ("look", false) => Ok(Arc::clone(&self.look)),
+            ("agent", false) => Ok(Arc::clone(&self.agent)),
+            ("change", false) => Ok(Arc::clone(&self.change)),
+            // Pausing waits for QEMU, and must not be ahead of the forced stop of a guest on Ceph.
+            ("stop" | "pause", false) => Ok(Arc::clone(&self.stop)),
+            (_, on_ceph) => self.rare_lane(name, on_ceph),
+        }
+    }
+
+    pub(super) fn note_ceph(&self, vm: VmId, on_ceph: bool) {
+        let mut all = lock(&self.on_ceph);
+        if on_ceph {
+            all.insert(vm)
+        } else {
+            all.remove(&vm)
+        };
+    }
+
+    /// Notes whether the mark of a domain says that it is on Ceph.
+    pub(super) async fn read_ceph_mark(&self, vm: VmId) -> Result<()> {
+        let marked = self.look.call(LOOK, self.config.look, move |session| session.outline(vm)).await?;
+        if marked.is_some_and(|(_, on_ceph)| on_ceph) {
+            self.note_ceph(vm, true);
+        }
+        Ok(())
+    }
+
+    /// Looks at a domain. Of a guest on Ceph whose QEMU does not answer, only the state and the mark are known.
+    pub(super) async fn look_at(&self, vm: VmId) -> Result<Option<Domain>> {
+        let is_known = lock(&self.on_ceph).contains(&vm);
+        let look = move |session: &Session| match session.outline(vm)? {
+            Some((domain, on_ceph)) if on_ceph || is_known => Ok(Some((domain, true))),
+            _ => session.find(vm),
+        };
+        let mut found = self.look.call(LOOK, self.config.look, look).await?;
+        if found.as_ref().is_some_and(|(_, on_ceph)| *on_ceph) {
+            match self.rare_lane("look", true)?.call(LOOK, LOOK_WITHIN, move |session| session.find(vm)).await {
+                Err(HypervisorError::Hung { .. }) => {}
+                whole => found = whole?,
+            }
+        }
+        self.note_ceph(vm, found.as_ref().is_some_and(|(_, on_ceph)| *on_ceph));
+        Ok(found.map(|(domain, _)| domain))
+    }
+
+    /// The usage of all guests whose QEMU answers.
+    pub(super) async fn measure(&self) -> Result<Vec<Usage>> {
+        let (what, mut on_ceph) = ("measure the domains", lock(&self.on_ceph).clone());
+        // After a start of the daemon, only the marks tell. A listing reads them.
+        self.look.call(what, self.config.look, Session::list).await?;
+        on_ceph.extend(lock(&self.marks).values().flatten().filter(|one| one.mark.on_ceph).map(|one| one.mark.vm));
+        let others = on_ceph.clone();
+        let mut used =
+            self.look.call(what, self.config.look, move |session| session.usage(|vm| !others.contains(&vm))).await?;
+        if !on_ceph.is_empty() {
+            let measure = move |session: &Session| session.usage(|vm| on_ceph.contains(&vm));
+            match self.rare_lane("look", true)?.call(what, LOOK_WITHIN, measure).await {
+                Err(HypervisorError::Hung { .. }) => {}
+                more => used.extend(more?),
+            }
+        }
+        used.sort_by_key(|usage| usage.vm);
+        Ok(used)
+    }
+}
+
+impl Session {
+    /// Stores the key of a keyring as a secret that cannot be read back.
+    pub(super) fn add_ceph_key(&self, access: &CephAccess, keyring: &str) -> Result<()> {
+        let (what, section) = ("store a key for Ceph", format!("[client.{}]", access.user));
+        let mut lines = keyring.lines().map(str::trim).skip_while(|line| *line != section);
+        let key = lines.find_map(|line| line.strip_prefix("key")?.trim_start().strip_prefix('='));
+        let key =
+            key.and_then(|key| BASE64_STANDARD.decode(key.trim()).ok()).ok_or_else(|| HypervisorError::Failed {
+                what,
+                source: Cause::new(format!("{} has no key below {section}", access.keyring.display())),
+            })?;
+        let name = ceph_secret(access);
+        let secret = match self.connection.lookup_secret_by_usage(sys::VIR_SECRET_USAGE_TYPE_CEPH.cast_signed(), &name)
+        {
+            Err(error) if is(&error, ErrorNumber::NoSecret) => {
+                let xml = format!("<secret private='yes'><usage type='ceph'><name>{name}</name></usage></secret>");
+                self.connection.define_secret_xml(&xml, 0)
+            }
+            found => found,
+        };
+        secret.and_then(|secret| secret.set_value(&key, 0)).map_err(|error| failed(what, &error))
+    }
+}

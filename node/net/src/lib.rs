@@ -1,0 +1,148 @@
+//! The guests' network on this node: a bridge with a DHCP and DNS server, and the packet filters around it. Its
+//! leases match the VM addresses in the replicated state.
+//!
+//! Addresses are never chosen here: the replicated state allocates them, and this module only hands them out.
+
+mod addresses;
+mod calls;
+mod dnsmasq;
+mod docker;
+pub mod fake;
+mod filter;
+mod firewall;
+mod layout;
+mod leases;
+mod libvirt;
+mod mesh;
+mod missing;
+pub mod names;
+mod neighbours;
+mod netlink;
+mod nftables;
+mod other_firewalls;
+mod ports;
+mod resolved;
+mod router;
+mod routes;
+mod senders;
+mod tailscale;
+mod upkeep;
+pub mod vlans;
+mod xml;
+
+pub use addresses::{reach_by, switch_ports};
+pub use layout::{Access, CARD_TAP, DOMAIN, FILTER, MESH, METADATA, NETWORK, NetworkLayout};
+pub use libvirt::{LibvirtNetwork, Setup, bridge_with_guests};
+pub use mesh::{Members, OwnNetwork};
+pub use other_firewalls::OtherFirewall;
+pub use resolved::{Registered, Registration, Resolved, ResolvedError};
+pub use routes::{UsedNetwork, conflicting, conflicts, refuse_overlap};
+pub use senders::lan_senders;
+pub use tailscale::{Advertised, SOCKET as TAILSCALE_SOCKET, Tailscale, TailscaleError};
+
+use ipnet::Ipv4Net;
+use std::{fmt::Debug, io, net::Ipv4Addr, path::PathBuf, time::Duration};
+use waifud_macros::async_trait;
+use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reservation {
+    pub ip: Ipv4Addr,
+    /// The MAC address of the network card that gets it.
+    pub mac: Mac,
+}
+
+impl Reservation {
+    /// True if the two reservations conflict: they share the IP or the MAC address.
+    pub fn collides(&self, other: &Self) -> bool {
+        self.ip == other.ip || self.mac == other.mac
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SeenGuest {
+    pub ip: Ipv4Addr,
+    pub by: Sighting,
+    /// When it was last seen, by this host's clock.
+    pub at: Timestamp,
+}
+
+/// The settings that a domain needs to connect to the network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attachment {
+    pub network: String,
+    /// The packet filter for its interface; it takes the IP address as parameter `IP`.
+    pub filter: String,
+    /// The MTU of the guests and the bridge, in bytes.
+    pub mtu: u32,
+}
+
+#[async_trait]
+pub trait GuestNetwork: Send + Sync + Debug {
+    /// Reserves `ip` for `mac`. An existing reservation with the same IP or MAC address is replaced: the replicated
+    /// state assigns nothing twice, so it must be stale. Names are not set here but served by
+    /// [`names`](crate::names), because a DHCP server remembers them for as long as its leases, even if the VM is
+    /// deleted. After a failure the call may be repeated.
+    async fn reserve(&self, vm: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError>;
+
+    /// Removes the reservation of `ip`, if there is one.
+    async fn release(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError>;
+
+    /// All reservations, sorted by address.
+    async fn reserved(&self) -> Result<Vec<Reservation>, NetworkError>;
+
+    /// The guests that were seen on this network recently: by their DHCP leases, and by their ARP replies.
+    async fn seen_guests(&self) -> Result<Vec<SeenGuest>, NetworkError>;
+
+    /// Sends ARP requests for these addresses. Guests that reply appear in [`Self::seen_guests`] some seconds later.
+    async fn ask(&self, _: &[Ipv4Addr]) -> Result<(), NetworkError> {
+        Ok(())
+    }
+
+    /// The settings for domains that connect to this network.
+    fn attachment(&self) -> Attachment;
+}
+
+/// Why the guests' network could not be set up or changed.
+#[derive(Debug, thiserror::Error)]
+pub enum NetworkError {
+    #[error("could not switch the network of a guest on or off")]
+    Ports(#[source] rtnetlink::Error),
+    #[error("libvirt could not {doing}: {message}")]
+    Libvirt { doing: &'static str, message: String },
+    /// libvirt did not respond. Whether the change took effect is unknown; it may be retried.
+    #[error("libvirt did not answer within {} s when asked to {doing}", after.as_secs())]
+    Hung { doing: &'static str, after: Duration },
+    #[error(
+        "the cluster's range for VMs, {cidr}, overlaps networks of this host ({}); give those other addresses, or remove \
+         their routes",
+        found.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    )]
+    Overlap { cidr: Ipv4Net, found: Vec<UsedNetwork> },
+    #[error("could not read the kernel's routes")]
+    Routes { source: rtnetlink::Error },
+    #[error("could not add the address {address} to {interface}")]
+    Address { address: Ipv4Addr, interface: String, source: rtnetlink::Error },
+    #[error("could not connect guests to the bridge {bridge}")]
+    Bridge { bridge: String, source: rtnetlink::Error },
+    /// libvirt has written its packet filters, but they are not in nftables.
+    #[error(
+        "libvirt's packet filters of {} do not show in nftables; does it use the older ebtables?", interfaces.join(", ")
+    )]
+    Unfiltered { interfaces: Vec<String> },
+    #[error("could not read this host's network settings")]
+    Unreadable { source: io::Error },
+    #[error("could not access the kernel's ARP table")]
+    Neighbours { source: rtnetlink::Error },
+    #[error("could not enable IP forwarding ({path})", path = path.display())]
+    Forwarding { path: PathBuf, source: io::Error },
+    #[error("iptables failed: {message}")]
+    Docker { message: String },
+    #[error("could not run nft; is nftables installed?")]
+    Firewall { source: io::Error },
+    /// nft did not finish. Whether the firewall was applied is unknown; it may be applied again.
+    #[error("nft did not finish within {} s; does another program hold its lock?", after.as_secs())]
+    FirewallHung { after: Duration },
+    #[error("nft rejected the guests' packet filter: {message}")]
+    Ruleset { message: String },
+}

@@ -1,0 +1,214 @@
+//! This node's part in backups: it backs up its own VMs, restores and verifies any backup, and prunes targets.
+//!
+//! The crate `waifud-backup` reads and writes repositories, the jobs lend snapshots, and the replicated state has the
+//! settings and the list of backups. Making a backup needs no quorum. Nothing is deleted before the cluster has recorded
+//! that.
+//!
+//! ```text
+//!   API ────────────┬─► create ──► jobs (snapshot) ─┐
+//!                   ├─► restore ─► pools, trial ────┼─► targets ─► repository
+//!   timer ─► upkeep ┴─► prune ──────────────────────┘
+//! ```
+
+mod catalog;
+mod control;
+mod create;
+mod files;
+mod notify;
+mod pace;
+mod prune;
+mod restore;
+mod state_file;
+mod targets;
+mod trial;
+mod upkeep;
+
+pub use state_file::{StateFile, StateFileError, fetch_state};
+pub use targets::open_or_create;
+
+use crate::{
+    jobs::{JobError, Jobs},
+    reconcile::{DomainDefaults, ProposeFailure},
+};
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+use tokio::sync::watch;
+use waifud_backup::{AnyRepository, BackupError, Repositories};
+use waifud_common::{causes::chain, mutex::lock};
+use waifud_consensus::{Handle, ReadError, recover::epoch};
+use waifud_control::ports::{BackupsError, Observer};
+use waifud_hypervisor::HypervisorError;
+use waifud_model::{
+    backup::{Backup, BackupCommand, Target},
+    command::Command,
+    ids::{ClusterId, NodeId, VmId},
+    name::{NodeName, TargetName},
+};
+use waifud_storage::volumes::VolumeError;
+use waifud_tasks::Cancelled;
+
+type Repository = Arc<dyn AnyRepository>;
+type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Repository(#[from] BackupError),
+    #[error(transparent)]
+    Job(#[from] JobError),
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Hypervisor(#[from] HypervisorError),
+    #[error(transparent)]
+    State(#[from] ReadError),
+    #[error(transparent)]
+    StateCopy(#[from] waifud_consensus::backup::BackupError),
+    #[error(transparent)]
+    Propose(#[from] ProposeFailure),
+    #[error("could not use {}", .0.display())]
+    File(PathBuf, #[source] io::Error),
+    #[error("the target {0} was removed")]
+    NoTarget(TargetName),
+    #[error("the description of the VM in the backup could not be parsed; a newer waifud may have made it")]
+    Manifest(#[source] Option<serde_json::Error>),
+    #[error("the target {0} is read-only")]
+    ReadOnly(TargetName),
+    #[error("this cluster is a recovery drill, so it changes nothing in its targets")]
+    Drill,
+    #[error("another node prunes the target now")]
+    Claimed,
+    #[error("the guest did not answer: {0}")]
+    NoAnswer(String),
+}
+
+impl From<Cancelled> for Error {
+    fn from(_: Cancelled) -> Self {
+        JobError::Cancelled.into()
+    }
+}
+
+impl Error {
+    pub const fn is_cancelled(&self) -> bool {
+        matches!(self, Self::Repository(BackupError::Cancelled) | Self::Job(JobError::Cancelled | JobError::Deleted))
+    }
+}
+
+#[derive(Debug)]
+pub struct Node {
+    pub id: NodeId,
+    pub name: NodeName,
+    pub cluster: ClusterId,
+    pub consensus: Handle,
+    pub observer: Arc<dyn Observer>,
+    pub jobs: Arc<Jobs>,
+    pub repositories: Arc<dyn Repositories>,
+    pub domains: DomainDefaults,
+    /// A directory with an empty file for each VM whose disks are being restored, or booted for a test.
+    pub unfinished: PathBuf,
+    /// Whether this is a recovery drill: all targets are read-only, and nobody is notified.
+    pub is_drill: bool,
+    pub outbox: Arc<crate::notify::Outbox>,
+}
+
+#[derive(Debug)]
+pub struct Backups {
+    node: Node,
+    targets: targets::Targets,
+    /// Complete backups that the cluster has not recorded yet. After a restart, the daily comparison finds them.
+    unrecorded: Mutex<Vec<Backup>>,
+    /// Held while they are proposed, because each proposal adds an event.
+    recording: tokio::sync::Mutex<()>,
+    /// What an earlier daemon left in [`Node::unfinished`].
+    leftovers: Mutex<Vec<VmId>>,
+    all_attempts: Mutex<upkeep::AllAttempts>,
+    pub pace: pace::Pace,
+    /// Changes when upkeep has more to do than the state shows.
+    due: watch::Sender<()>,
+}
+
+impl Backups {
+    pub fn new(node: Node) -> Self {
+        let leftovers = Mutex::new(restore::unfinished(&node.unfinished));
+        Self {
+            node,
+            targets: Default::default(),
+            unrecorded: Mutex::default(),
+            recording: Default::default(),
+            leftovers,
+            all_attempts: Mutex::default(),
+            pace: pace::Pace::default(),
+            due: watch::Sender::default(),
+        }
+    }
+
+    async fn target(&self, name: &TargetName) -> Result<Target> {
+        let key = name.clone();
+        self.node
+            .consensus
+            .read(move |view| view.backup_target(&key))
+            .await?
+            .ok_or_else(|| Error::NoTarget(name.clone()))
+    }
+
+    pub const fn is_drill(&self) -> bool {
+        self.node.is_drill
+    }
+
+    fn may_write(&self, target: &Target) -> Result<()> {
+        match target.read_only {
+            true => Err(Error::ReadOnly(target.name.clone())),
+            false if self.node.is_drill => Err(Error::Drill),
+            false => Ok(()),
+        }
+    }
+
+    fn history(&self) -> u64 {
+        epoch(self.node.consensus.status().borrow().term)
+    }
+
+    /// The backups of a guest, or of the cluster's state.
+    async fn known(&self, guest: Option<VmId>) -> Result<Vec<Backup>> {
+        let mut all: Vec<_> = lock(&self.unrecorded).iter().filter(|backup| backup.guest() == guest).cloned().collect();
+        let recorded = self.node.consensus.read(move |view| view.backups_of(guest)).await?;
+        all.retain(|backup| recorded.iter().all(|other| other.id != backup.id));
+        all.extend(recorded);
+        Ok(all)
+    }
+
+    async fn propose(&self, command: BackupCommand) -> Result<()> {
+        let key = format!("backup/{}", rand::random::<u64>());
+        Ok(self.node.jobs.proposer.propose(&key, Command::Backup(command)).await?)
+    }
+
+    fn is_alive(&self, node: NodeId) -> bool {
+        node == self.node.id || self.node.observer.observed().borrow().alive(node).is_some()
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::result::Result<T, BackupError> + Send + 'static,
+) -> Result<T> {
+    Ok(waifud_tasks::spawn_blocking(work).await.map_err(|error| BackupError::Other(error.to_string()))??)
+}
+
+impl From<Error> for BackupsError {
+    fn from(error: Error) -> Self {
+        let kind = match &error {
+            Error::Repository(BackupError::Location(_) | BackupError::Unsupported(_))
+            | Error::ReadOnly(_)
+            | Error::Drill => Self::Invalid,
+            Error::Repository(BackupError::WrongPassword) => Self::WrongPassword,
+            Error::Repository(BackupError::NoFile(_)) | Error::NoTarget(_) => Self::Missing,
+            Error::Repository(BackupError::Locked(_) | BackupError::Cancelled)
+            | Error::Job(JobError::Cancelled | JobError::Deleted | JobError::NotReady)
+            | Error::Propose(ProposeFailure::NotNow(_))
+            | Error::Claimed => Self::NotNow,
+            _ => Self::Failed,
+        };
+        kind(chain(&error))
+    }
+}

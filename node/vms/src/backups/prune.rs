@@ -1,0 +1,216 @@
+//! Compares a target with the list of backups, removes deleted backups from it, and frees their space.
+
+use super::{Backups, Error, Result, blocking, catalog, control::controlled};
+use crate::reconcile::ProposeFailure;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
+    time::Duration,
+};
+use tokio::time::Instant;
+use waifud_backup::{BackupError, Pruned, Stored};
+use waifud_common::causes::chain;
+use waifud_model::{
+    backup::{Backup, BackupCommand, Lineage, Target, VANISHED, Verdict},
+    command::Actor,
+    digest::Sha256,
+    ids::NodeId,
+    level,
+    size::ByteSize,
+    time::Timestamp,
+};
+use waifud_tasks::{Kind, Object, Task};
+
+/// The most backups in one command.
+const BATCH: usize = 200;
+/// How long the daily prune waits for running backups. New ones wait for it meanwhile.
+const WAITS_FOR: Duration = Duration::from_mins(10);
+const CURRENT_WITHIN: Duration = Duration::from_secs(2);
+const LISTED_WITHIN: Duration = Duration::from_secs(30);
+const LOCKED_AGAIN: Duration = Duration::from_secs(20);
+
+impl Backups {
+    /// Adds the backups that the list lacks, and reports those that the target has lost.
+    pub async fn sync(&self, target: &Target) -> Result<()> {
+        let lineage = self.lineage().await?;
+        // The list is read first, so that a backup that is made meanwhile does not seem to be gone.
+        let before: BTreeSet<_> = self.listed(target).await?.iter().map(|backup| backup.id).collect();
+        let repository = self.repository(target).await?;
+        let stored = blocking(move || repository.list()).await?;
+        let there: BTreeSet<Sha256> = stored.iter().filter_map(|stored| stored.id.parse().ok()).collect();
+        // Another node may have deleted a backup meanwhile, which it has recorded before.
+        self.node
+            .consensus
+            .linearize(CURRENT_WITHIN)
+            .await
+            .map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
+        let mut listed = self.listed(target).await?;
+        let has_vanished = |backup: &Backup| backup.proof.damage.as_deref() == Some(VANISHED);
+        let record = |stored: &Stored| {
+            let (cluster, history) = catalog::origin(stored);
+            let is_own = match &lineage {
+                Some(lineage) => lineage.includes(history, Timestamp(stored.time_ms)),
+                None => history == 0 || history == self.history(),
+            };
+            let backup = catalog::record(stored, &target.name, !is_own || cluster != self.node.cluster)?;
+            Some(Backup { foreign: backup.foreign && lineage.is_some(), ..backup })
+        };
+        let mut found: Vec<_> = stored.iter().filter_map(record).collect();
+        let foreign: BTreeSet<_> = found.iter().filter(|backup| backup.foreign).map(|backup| backup.id).collect();
+        let lacks_mark = |backup: &Backup| foreign.contains(&backup.id) && !backup.foreign && !backup.scheduled;
+        let is_over = |backup: &mut Backup| match there.contains(&backup.id) {
+            true => (has_vanished(backup) || lacks_mark(backup)) && !backup.deleted,
+            false => backup.deleted || backup.foreign,
+        };
+        // One that has returned, or that was listed before feature level 3, is listed again.
+        let over: Vec<_> = listed.extract_if(.., is_over).map(|backup| backup.id).collect();
+        self.drop_records(target, over.clone()).await?;
+
+        found.retain(|backup| !before.contains(&backup.id) || over.contains(&backup.id));
+        found.sort_by_key(|backup| backup.order);
+        listed.retain(|backup| before.contains(&backup.id) && !there.contains(&backup.id) && !has_vanished(backup));
+        // If the list lacked later backups of a guest, it is older than the target, or another cluster writes there. Then a
+        // schedule that it does not know has let the earlier ones expire.
+        let latest: BTreeMap<_, _> = found.iter().map(|backup| (backup.guest(), backup.order)).collect();
+        let has_expired = |backup: &mut Backup| latest.get(&backup.guest()).is_some_and(|order| *order > backup.order);
+        self.drop_records(target, listed.extract_if(.., has_expired).map(|backup| backup.id).collect()).await?;
+        for found in found.chunks(BATCH) {
+            self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
+                .await?;
+        }
+        for backup in &listed {
+            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(VANISHED.to_owned()))).await?;
+        }
+        if let Some(last) = listed.last() {
+            let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());
+            self.notify("has vanished", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
+        }
+        self.targets.of(&target.name).is_synced.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The histories of this cluster, with the present one recorded. None before feature level 3.
+    pub(super) async fn lineage(&self) -> Result<Option<Lineage>> {
+        let (consensus, history) = (&self.node.consensus, self.history());
+        if consensus.applied().borrow().level < level::THIRD {
+            return Ok(None);
+        }
+        let mut lineage = consensus.read(|view| view.lineage()).await?;
+        if lineage.present() != history {
+            self.propose(BackupCommand::BeginHistory(history, self.end_of_earlier(history).await?)).await?;
+            consensus.linearize(CURRENT_WITHIN).await.map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
+            lineage = consensus.read(|view| view.lineage()).await?;
+        }
+        Ok(Some(lineage))
+    }
+
+    /// A time after all backups of this cluster's other histories that exist now. Their clocks may have been ahead.
+    async fn end_of_earlier(&self, present: u64) -> Result<Timestamp> {
+        let mut end = Timestamp(0);
+        for target in self.node.consensus.read(|view| view.backup_targets()).await? {
+            let list = async {
+                let repository = self.repository(&target).await?;
+                blocking(move || repository.list()).await
+            };
+            // The comparison with a target that is away reports that.
+            let Ok(Ok(all)) = tokio::time::timeout(LISTED_WITHIN, list).await else { continue };
+            let is_earlier = |stored: &&Stored| {
+                let (cluster, history) = catalog::origin(stored);
+                cluster == self.node.cluster && history != present
+            };
+            end = all.iter().filter(is_earlier).map(|stored| Timestamp(stored.time_ms + 1)).fold(end, Timestamp::max);
+        }
+        Ok(end)
+    }
+
+    /// Removes deleted backups from a target: all, or those with these ids. Their space stays in use until it is pruned.
+    pub async fn forget(&self, target: &Target, ids: Option<Vec<Sha256>>) -> Result<()> {
+        self.may_write(target)?;
+        let ids = match ids {
+            Some(ids) => ids,
+            None => self.listed(target).await?.iter().filter(|backup| backup.deleted).map(|backup| backup.id).collect(),
+        };
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let repository = self.repository(target).await?;
+        let names: Vec<_> = ids.iter().map(ToString::to_string).collect();
+        blocking(move || repository.forget(&names)).await?;
+        self.drop_records(target, ids).await
+    }
+
+    /// Does all of that under a claim. Without `by`, this is the daily prune.
+    pub async fn prune(&self, target: &Target, by: Option<Actor>) -> Result<Pruned> {
+        self.may_write(target)?;
+        let known = self.targets.of(&target.name);
+        if target.pruning.claim.is_some_and(|holder| self.is_pruning(holder, target)) {
+            return Err(Error::Claimed);
+        }
+        let _pruning = known.pruning.try_lock().map_err(|_| Error::Claimed)?;
+        let patience = if by.is_some() { Duration::ZERO } else { WAITS_FOR };
+        let task = self.node.jobs.tasks.begin(Kind::Prune, Object::Target(target.name.clone()), "free space", by);
+        let pruned = self.claim_and_prune(&task, target, patience).await;
+        if matches!(pruned, Err(Error::Claimed)) {
+            // All nodes try the daily prune, so this is no failure.
+            task.log(Error::Claimed.to_string());
+            task.cancel();
+        }
+        task.finish(pruned)
+    }
+
+    async fn claim_and_prune(&self, task: &Task, target: &Target, patience: Duration) -> Result<Pruned> {
+        // A node that cannot reach the target leaves it to the others.
+        task.cancellable(self.repository(target)).await??;
+        match self.propose(BackupCommand::Claim { target: target.name.clone(), replaces: target.pruning.claim }).await {
+            Err(Error::Propose(ProposeFailure::Refused(_))) => return Err(Error::Claimed),
+            claimed => claimed?,
+        }
+        let pruned = self.free_space(task, target, Instant::now() + patience).await;
+        let problem = pruned.as_ref().err().map(|error| chain(error));
+        let released = self.propose(BackupCommand::Release { target: target.name.clone(), problem }).await;
+        pruned.and_then(|pruned| released.map(|()| pruned))
+    }
+
+    /// Whether the holder of a claim still works.
+    pub(super) fn is_pruning(&self, holder: NodeId, target: &Target) -> bool {
+        if holder == self.node.id {
+            self.targets.of(&target.name).pruning.try_lock().is_err()
+        } else {
+            self.is_alive(holder)
+        }
+    }
+
+    async fn free_space(&self, task: &Task, target: &Target, until: Instant) -> Result<Pruned> {
+        task.cancellable(self.sync(target)).await??;
+        task.cancellable(self.forget(target, None)).await??;
+        loop {
+            let repository = self.repository(target).await?;
+            match controlled(task, None, move |control| repository.prune(control)).await {
+                Err(Error::Repository(BackupError::Locked(_))) if Instant::now() < until => {
+                    task.log("waiting for other users of the target");
+                    task.cancellable(tokio::time::sleep(LOCKED_AGAIN)).await?;
+                }
+                pruned => {
+                    let pruned = pruned?;
+                    tracing::info!(target = %target.name, freed = pruned.freed, "pruned a backup target");
+                    task.log(format!("freed {}", ByteSize::bytes(pruned.freed)));
+                    return Ok(pruned);
+                }
+            }
+        }
+    }
+
+    async fn listed(&self, target: &Target) -> Result<Vec<Backup>> {
+        let mut all = self.node.consensus.read(|view| view.backups()).await?;
+        all.retain(|backup| backup.target == target.name);
+        Ok(all)
+    }
+
+    async fn drop_records(&self, target: &Target, gone: Vec<Sha256>) -> Result<()> {
+        for gone in gone.chunks(BATCH) {
+            self.propose(BackupCommand::Sync { target: target.name.clone(), found: Vec::new(), gone: gone.to_vec() })
+                .await?;
+        }
+        Ok(())
+    }
+}

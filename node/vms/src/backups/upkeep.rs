@@ -1,0 +1,311 @@
+//! Does what needs no request: scheduled backups, their retention, the weekly checks, and the daily prune.
+//!
+//! A node does this for its own VMs, and the leader also for the cluster's state. Every round finds out again what is due,
+//! so nothing has to be remembered across a restart.
+
+use super::{Backups, Error, Result};
+use crate::reconcile::ProposeFailure;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::Instant;
+use waifud_common::{
+    causes::chain,
+    clock::{Clock as _, SystemClock},
+    mutex::lock,
+};
+use waifud_consensus::Role;
+use waifud_model::{
+    backup::{self, BackupCommand, BackupSchedule, Target},
+    ids::VmId,
+    name::TargetName,
+    storage::{Interval, Keep, Series},
+    vm::{Phase, Vm},
+};
+use waifud_tasks::{Next, Periodic, backoff};
+
+/// The shortest time between two looks at the settings, and between two runs of an activity.
+const TICK: Duration = Duration::from_secs(2);
+/// How often all VMs are checked.
+const ROUND: Duration = Duration::from_secs(60);
+/// The first and the longest pause after a failure.
+const FIRST_RETRY: Duration = Duration::from_secs(10);
+const LAST_RETRY: Duration = Duration::from_hours(1);
+/// How often a target is pruned, and how soon a failed prune is tried again.
+const PRUNE_EVERY: Duration = Duration::from_hours(24);
+const PRUNE_AGAIN: Duration = Duration::from_hours(5);
+const HOUR_MS: u64 = 3_600_000;
+
+/// One kind of work on a target. Each runs once at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Activity {
+    /// The schedule of a VM, or of the cluster's state.
+    Schedule(Option<VmId>),
+    /// The weekly check of their backups.
+    Verify(Option<VmId>),
+    /// The first comparison with the list since the daemon has started: the state may have been restored.
+    Sync,
+    Prune,
+}
+
+pub(super) type AllAttempts = BTreeMap<(TargetName, Activity), Attempts>;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Attempts {
+    is_running: bool,
+    is_done: bool,
+    failures: u32,
+    rests_until: Option<Instant>,
+    /// The period whose failure was notified, and whether the cluster has recorded it.
+    reported: Option<(u64, bool)>,
+}
+
+/// An activity that has to be done now.
+#[derive(Debug)]
+struct Due {
+    activity: Activity,
+    target: Target,
+    vm: Option<Vm>,
+    rule: Option<(Interval, Keep)>,
+}
+
+/// If any of this changes, all VMs are checked at once.
+#[derive(Debug, PartialEq, Eq)]
+struct Settings {
+    targets: Vec<Target>,
+    schedules: Vec<BackupSchedule>,
+    hour: u64,
+    leads: bool,
+    level: u32,
+}
+
+impl Backups {
+    /// Never returns.
+    pub async fn maintain(self: Arc<Self>, periodic: Periodic) {
+        let work = periodic.work("backup schedules", ROUND).at_most_every(TICK).retry_after(TICK);
+        let work = work.woken_by(self.node.consensus.applied()).woken_by(self.due.subscribe());
+        let mut last = None;
+        work.run(async move || Ok(self.start_due(&mut last).await?)).await;
+    }
+
+    /// `last` has the time of the next check of all VMs, and the settings at the previous one.
+    async fn start_due(self: &Arc<Self>, last: &mut Option<(Instant, Settings)>) -> Result<Next> {
+        let now = Instant::now();
+        lock(&self.all_attempts).retain(|_, attempts| {
+            if attempts.rests_until.take_if(|until| *until <= now).is_some() {
+                *last = None;
+            }
+            attempts.is_running || attempts.is_done || attempts.failures > 0 || attempts.rests_until.is_some()
+        });
+        let settings = self.settings().await?;
+        let check_at = match last.take() {
+            Some((at, known)) if now < at && known == settings => at,
+            _ => {
+                let (found, pause) = self.round(&settings).await?;
+                found.into_iter().for_each(|due| self.start(due));
+                if settings.targets.is_empty() && lock(&self.leftovers).is_empty() && lock(&self.unrecorded).is_empty()
+                {
+                    *last = Some((now + pause, settings));
+                    return Ok(Next::WhenWoken);
+                }
+                now + pause
+            }
+        };
+        let next_hour = Duration::from_millis(((settings.hour + 1) * HOUR_MS).saturating_sub(SystemClock.now().0));
+        *last = Some((check_at, settings));
+        let next =
+            lock(&self.all_attempts).values().filter_map(|attempts| attempts.rests_until).fold(check_at, Instant::min);
+        Ok(Next::After(next_hour.min(next - Instant::now())))
+    }
+
+    async fn settings(&self) -> Result<Settings> {
+        let consensus = &self.node.consensus;
+        let (targets, schedules) =
+            consensus.read(|view| Ok((view.backup_targets()?, view.backup_schedules()?))).await?;
+        let leads = consensus.status().borrow().role == Role::Leader;
+        let level = consensus.applied().borrow().level;
+        Ok(Settings { targets, schedules, hour: SystemClock.now().0 / HOUR_MS, leads, level })
+    }
+
+    /// Starts an activity, unless it runs, rests or is done.
+    fn start(self: &Arc<Self>, due: Due) {
+        let key = (due.target.name.clone(), due.activity);
+        let mut all_attempts = lock(&self.all_attempts);
+        let attempts = all_attempts.entry(key.clone()).or_default();
+        if attempts.is_running || attempts.is_done || attempts.rests_until.is_some() {
+            return;
+        }
+        attempts.is_running = true;
+        let attempts = *attempts;
+        let this = Arc::clone(self);
+        let attempt = waifud_tasks::spawn(Arc::clone(self).attempt(due, attempts));
+        waifud_tasks::spawn(async move {
+            let attempts = attempt.await.unwrap_or_else(|_| failed(attempts, LAST_RETRY));
+            lock(&this.all_attempts).insert(key, attempts);
+            this.due.send_replace(());
+        });
+    }
+
+    /// Returns what is due, and the time until the next round.
+    async fn round(&self, settings: &Settings) -> Result<(Vec<Due>, Duration)> {
+        let &Settings { ref targets, ref schedules, leads, .. } = settings;
+        let consensus = &self.node.consensus;
+        let now = SystemClock.now();
+        self.targets.retain(targets);
+        self.discard_leftovers().await?;
+        self.record_all().await;
+        let mut found = Vec::new();
+        if targets.is_empty() {
+            self.pace.update(|_, _| None);
+            if leads {
+                self.lineage().await?;
+            }
+            return Ok((found, ROUND));
+        }
+        for target in targets.iter() {
+            let activities = [
+                (Activity::Sync, leads),
+                (Activity::Prune, self.may_write(target).is_ok() && self.needs_prune(target)),
+            ];
+            let due = |(activity, _)| Due { activity, target: target.clone(), vm: None, rule: None };
+            found.extend(activities.into_iter().filter(|(_, is_due)| *is_due).map(due));
+        }
+        let me = self.node.id;
+        let mut vms = consensus.read(move |view| view.vms_on(me)).await?;
+        vms.retain(|vm| vm.phase == Phase::Live && !self.node.jobs.is_moving(vm));
+        let by_id: BTreeMap<_, _> = vms.iter().map(|vm| (vm.id, vm)).collect();
+        self.pace.update(|id, target| {
+            let vm = by_id.get(&id)?;
+            Some((vm.name.clone(), BackupSchedule::combined(schedules, Some(vm)).get(target)?.0))
+        });
+        let (seen, unseen): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| self.node.jobs.has_seen(vm.id));
+        for vm in seen.into_iter().map(Some).chain(leads.then_some(None)) {
+            let all = self.known(vm.as_ref().map(Vm::guest_id)).await?;
+            let rules = BackupSchedule::combined(schedules, vm.as_ref());
+            let id = vm.as_ref().map(|vm| vm.id);
+            for target in targets.iter().filter(|target| self.may_write(target).is_ok()) {
+                let (name, mut rule) = (&target.name, rules.get(&target.name).copied());
+                if let Some((_, keep)) = &mut rule {
+                    let is_costly = !backup::expired(&all, name, *keep).is_empty();
+                    let series = Series { vm: id, target: Some(name.clone()) };
+                    *keep = self.node.jobs.rule_in_force(series, *keep, is_costly).await?;
+                }
+                let due = |activity| Due { activity, target: target.clone(), vm: vm.clone(), rule };
+                if rule.is_some_and(|(every, keep)| {
+                    backup::is_due(&all, name, every, now) || !backup::expired(&all, name, keep).is_empty()
+                }) {
+                    found.push(due(Activity::Schedule(id)));
+                }
+                found.extend(backup::to_verify(&all, name, now).map(|_| due(Activity::Verify(id))));
+            }
+        }
+        Ok((found, if unseen.is_empty() { ROUND } else { TICK }))
+    }
+
+    fn needs_prune(&self, target: &Target) -> bool {
+        let (pruning, now) = (&target.pruning, SystemClock.now());
+        let pause = if pruning.problem.is_some() { PRUNE_AGAIN } else { PRUNE_EVERY };
+        pruning.claim.map_or(now.since(pruning.ended_at) >= pause, |holder| !self.is_pruning(holder, target))
+    }
+
+    async fn attempt(self: Arc<Self>, due: Due, mut attempts: Attempts) -> Attempts {
+        let Due { activity, target, vm, rule } = &due;
+        let done = match (activity, rule) {
+            (Activity::Schedule(_), Some(rule)) => {
+                self.follow_schedule(vm.as_ref(), target, *rule, &mut attempts).await
+            }
+            (Activity::Schedule(_), None) => Ok(()),
+            (Activity::Verify(_), _) => self.check_weekly(vm.as_ref(), target).await,
+            (Activity::Sync, _) => self.sync(target).await,
+            (Activity::Prune, _) => self.prune(target, None).await.map(drop),
+        };
+        match done {
+            // The pause ends with a new round, which finds what follows from this work.
+            // It has no daily prune, which would list what its owner has written since.
+            Ok(()) if self.may_write(target).is_err() => {
+                Attempts { rests_until: Some(Instant::now() + LAST_RETRY), ..Attempts::default() }
+            }
+            Ok(()) => Attempts {
+                is_done: *activity == Activity::Sync,
+                rests_until: Some(Instant::now() + TICK),
+                ..Attempts::default()
+            },
+            Err(Error::Claimed) => failed(attempts, ROUND),
+            Err(error) if error.is_cancelled() => failed(attempts, LAST_RETRY),
+            Err(error) => {
+                tracing::info!(?activity, target = %target.name, error = chain(&error), "this work on backups is tried again");
+                failed(attempts, backoff(FIRST_RETRY, LAST_RETRY, attempts.failures + 1))
+            }
+        }
+    }
+
+    async fn follow_schedule(
+        &self,
+        vm: Option<&Vm>,
+        target: &Target,
+        (every, keep): (Interval, Keep),
+        attempts: &mut Attempts,
+    ) -> Result<()> {
+        // An older state may have been put back. The next round then finds what the rule would cost.
+        let synced = match self.targets.of(&target.name).is_synced.load(Ordering::Relaxed) {
+            true => Ok(()),
+            false => match self.sync(target).await {
+                Ok(()) => return Ok(()),
+                failed => failed,
+            },
+        };
+        let guest = vm.map(Vm::guest_id);
+        let now = SystemClock.now();
+        if backup::is_due(&self.known(guest).await?, &target.name, every, now)
+            && let Err(error) = self.create_timed(vm, target, every).await
+        {
+            let period = every.period(now);
+            if !error.is_cancelled() && attempts.reported != Some((period, true)) {
+                let is_first = attempts.reported.is_none_or(|(reported, _)| reported != period);
+                attempts.reported = Some((period, self.report(vm, target, &error, is_first).await));
+            }
+            return Err(error);
+        }
+        let recorded = self.node.consensus.read(move |view| view.backups_of(guest)).await?;
+        let expired = backup::expired(&recorded, &target.name, keep);
+        if expired.is_empty() {
+            return Ok(());
+        }
+        synced?;
+        self.propose(BackupCommand::Expire(expired.clone())).await?;
+        // The daily prune tries again, and reports what it cannot remove.
+        if let Err(error) = self.forget(target, Some(expired)).await {
+            tracing::info!(target = %target.name, error = chain(&error), "expired backups stay in their target for now");
+        }
+        Ok(())
+    }
+
+    async fn create_timed(&self, vm: Option<&Vm>, target: &Target, every: Interval) -> Result<()> {
+        vm.inspect(|vm| self.pace.begin(vm, &target.name, every, SystemClock.now()));
+        let made = self.create(vm, target, None).await;
+        vm.inspect(|vm| self.pace.end(vm.id, &target.name, made.is_ok(), SystemClock.now()));
+        made.map(drop)
+    }
+
+    async fn check_weekly(&self, vm: Option<&Vm>, target: &Target) -> Result<()> {
+        // Without a quorum the result could not be recorded, and all data would be read again and again.
+        self.node.consensus.linearize(TICK).await.map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
+        let guest = vm.map(Vm::guest_id);
+        let recorded = self.node.consensus.read(move |view| view.backups_of(guest)).await?;
+        match backup::to_verify(&recorded, &target.name, SystemClock.now()) {
+            Some(backup) => self.verify(backup, None).await,
+            None => Ok(()),
+        }
+    }
+}
+
+fn failed(attempts: Attempts, pause: Duration) -> Attempts {
+    Attempts {
+        is_running: false,
+        failures: attempts.failures + 1,
+        rests_until: Some(Instant::now() + pause),
+        ..attempts
+    }
+}

@@ -1,0 +1,214 @@
+//! What this node does for its guests on Ceph, so that another node can take them over: see [`Pools::fence`].
+//!
+//! [`Pools::fence`]: waifud_storage::volumes::Pools::fence
+
+use crate::{
+    jobs::{Jobs, Result, on_file},
+    reconcile::{Obstacle, cards},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+use tokio::time::Instant;
+use waifud_common::{files, mutex::lock};
+use waifud_hypervisor::FirmwareFiles;
+use waifud_model::{
+    hardware::Firmware,
+    ids::{NodeId, VmId},
+    vm::{Phase, Vm},
+};
+use waifud_storage::volumes::{CephAccess, Tenure, VolumeError, is_on_ceph};
+use waifud_tasks::{Next, Periodic};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Another node takes a guest over half a minute after it has last reached Ceph, at the earliest.
+const SILENT_AFTER: Duration = Duration::from_secs(20);
+
+/// What this run of the daemon has stored in Ceph for a guest.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Shared {
+    /// The disks whose clients are registered.
+    registered: BTreeSet<PathBuf>,
+    /// The files with its UEFI variables and its TPM, and when they were written.
+    variables: Option<(FirmwareFiles, [Option<SystemTime>; 2])>,
+}
+
+async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[Option<SystemTime>; 2]> {
+    let of = |path| on_file(path, |path| files::if_exists(path.metadata().and_then(|file| file.modified())));
+    Ok([of(variables).await?, of(tpm).await?])
+}
+
+impl Jobs {
+    /// Takes the VM's disks on Ceph if a failover has given them to this node, and destroys a guest that has lost them.
+    pub(crate) async fn hold_shared(&self, vm: &Vm) -> Result<Option<Obstacle>> {
+        let (id, name, tenure) = (vm.id, &vm.name, self.pools.tenure(vm).await?);
+        if matches!(tenure, Some(Tenure::Lost | Tenure::Takeable)) {
+            self.hypervisor.force_stop(id).await?;
+        }
+        if tenure == Some(Tenure::Takeable) && self.pools.has_former_disks(vm).await? {
+            self.pools.depart_by_takeover(vm).await?;
+        }
+        let remedy =
+            format!("If this lasts, see waifuctl doctor; to start it anyway: waifuctl failover {name} --force");
+        match tenure {
+            Some(Tenure::Lost) => {
+                let why =
+                    format!("another node has taken its disks on Ceph over, which this node's state lacks. {remedy}");
+                return Ok(Some(Obstacle::Unavailable(why)));
+            }
+            _ if vm.moves.current.is_some() => return Ok(None),
+            Some(Tenure::Lent) => {
+                let why = format!(
+                    "a move that this node's state lacks has given its disks on Ceph to another node. {remedy}"
+                );
+                return Ok(Some(Obstacle::Unavailable(why)));
+            }
+            _ => self.pools.take_from_others(vm).await?,
+        }
+        if tenure.is_some() {
+            // A disk that was attached is a client of its own.
+            let open = self.open_on_ceph(id).await?;
+            if open != self.queue(id).state().shared.registered {
+                self.register(id, open).await?;
+            }
+            self.pools.share_state(vm).await?;
+            self.share_variables(vm).await?;
+        }
+        Ok(None)
+    }
+
+    async fn share_variables(&self, vm: &Vm) -> Result<()> {
+        let is_uefi = vm.spec.hardware.firmware == Firmware::Uefi || cfg!(target_arch = "aarch64");
+        if !(is_uefi || vm.spec.hardware.tpm) || !self.pools.is_shared(&vm.spec.hardware.pool) {
+            return Ok(());
+        }
+        let path = self.hypervisor.firmware_files(vm.id).await?;
+        let now = Some((path.clone(), written_at(path).await?));
+        if self.queue(vm.id).state().shared.variables != now {
+            self.pools.share_variables(vm, &self.variables(vm.id, vm.disk_life).await?).await?;
+            self.queue(vm.id).state().shared.variables = now;
+        }
+        Ok(())
+    }
+
+    async fn open_on_ceph(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
+        Ok(self.hypervisor.open_files(vm).await?.into_iter().filter(|path| is_on_ceph(path)).collect())
+    }
+
+    /// Registers the guest's clients of these disks. A guest that comes too late for that is destroyed.
+    pub(crate) async fn register(&self, vm: VmId, open: BTreeSet<PathBuf>) -> Result<()> {
+        self.queue(vm).state().shared.registered.clear();
+        let registered = self.pools.register(vm, &open).await;
+        if matches!(registered, Err(VolumeError::HeldElsewhere(_))) {
+            self.hypervisor.force_stop(vm).await?;
+        }
+        registered?;
+        self.queue(vm).state().shared.registered = open;
+        Ok(())
+    }
+
+    /// Must succeed before a paused guest may run.
+    pub(crate) async fn register_guest(&self, vm: VmId) -> Result<()> {
+        let has_shared = self.pools.places(vm).await?.values().any(|pool| self.pools.is_shared(pool));
+        // The images of a guest that is leaving are named for its target. It was registered before.
+        if !has_shared || self.passages.of(vm).is_some_and(|passage| !passage.is_incoming) {
+            return Ok(());
+        }
+        self.register(vm, self.open_on_ceph(vm).await?).await
+    }
+
+    /// Never returns, unless this node has no pool on Ceph.
+    pub(crate) async fn watch_ceph(self: Arc<Self>, me: NodeId, periodic: Periodic) {
+        if self.pools.ceph_accesses().is_empty() {
+            return;
+        }
+        let (this, mut keys) = (Arc::clone(&self), BTreeMap::new());
+        let upkeep = periodic.work("guests on Ceph", LOOK_EVERY).run(async move || {
+            this.pools.lost().into_iter().for_each(|vm| this.wake(vm));
+            this.notice_variables().await?;
+            this.give_keys(&mut keys).await?;
+            Ok(Next::Interval)
+        });
+        let dangers = Arc::clone(&self).watch_dangers(me, periodic.clone());
+        // An earlier run of the daemon may have silenced guests.
+        let mut contact = Contact { led_at: Instant::now(), has_silenced: true };
+        let silence = periodic.work("silencing of guests", LOOK_EVERY).run(async move || {
+            self.silence(me, &mut contact).await?;
+            Ok(Next::Interval)
+        });
+        tokio::join!(upkeep, silence, dangers);
+    }
+
+    async fn notice_variables(&self) -> Result<()> {
+        let queues = lock(&self.queues).clone();
+        for (vm, queue) in queues {
+            let known = Some(queue.state())
+                .filter(|state| state.generation.is_some())
+                .and_then(|state| state.shared.variables.clone());
+            if let Some((path, at)) = known
+                && written_at(path).await? != at
+            {
+                self.wake(vm);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the hypervisor the keys that it has not got yet.
+    async fn give_keys(&self, given: &mut BTreeMap<CephAccess, Vec<u8>>) -> Result<()> {
+        for access in self.pools.ceph_accesses() {
+            let keyring = on_file(access.keyring.clone(), |path| std::fs::read(path)).await?;
+            if given.get(&access) != Some(&keyring) {
+                self.hypervisor.add_ceph_key(&access, &String::from_utf8_lossy(&keyring)).await?;
+                given.insert(access, keyring);
+            }
+        }
+        Ok(())
+    }
+
+    /// Cuts guests off the network that another node may be starting now, because an idle one would go on answering.
+    async fn silence(&self, me: NodeId, contact: &mut Contact) -> Result<()> {
+        let is_led = self.consensus.status().borrow().is_led;
+        if is_led {
+            contact.led_at = Instant::now();
+        }
+        if !contact.has_silenced && contact.led_at.elapsed() < SILENT_AFTER {
+            return Ok(());
+        }
+        let is_current = is_led && self.consensus.linearize(LOOK_EVERY).await.is_ok();
+        let (vms, lost) = (self.consensus.read(move |view| view.vms_on(me)).await?, self.pools.lost());
+        contact.has_silenced = true;
+        for vm in vms.iter().filter(|vm| vm.phase == Phase::Live && self.pools.is_shared(&vm.spec.hardware.pool)) {
+            let is_heard = self.pools.heard(vm).is_some_and(|at| at.elapsed() < SILENT_AFTER) && !lost.contains(&vm.id);
+            let may_talk = is_current || is_heard || vm.spec.failover.is_manual();
+            if may_talk || contact.led_at.elapsed() >= SILENT_AFTER {
+                self.connect(vm, may_talk).await?;
+            }
+        }
+        contact.has_silenced = !is_current;
+        Ok(())
+    }
+
+    async fn connect(&self, vm: &Vm, is_up: bool) -> Result<()> {
+        let macs: Vec<_> = cards(vm).into_iter().map(|card| card.mac).chain([vm.mac]).collect();
+        match (waifud_net::switch_ports(&macs, is_up).await?, is_up) {
+            (false, _) => {}
+            (true, true) => self.report(vm.id, "its guest is on the network again".to_owned()),
+            (true, false) => {
+                tracing::warn!(vm = %vm.id, "cut a guest off the network: this node reaches neither Ceph nor a quorum")
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct Contact {
+    /// When this node last had a leader.
+    led_at: Instant,
+    /// Whether a guest may be cut off.
+    has_silenced: bool,
+}

@@ -1,0 +1,52 @@
+//! Runs one task at a time for each VM that has to be looked at.
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use std::{collections::BTreeSet, sync::Mutex};
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
+use waifud_common::mutex::lock;
+use waifud_model::ids::VmId;
+
+#[derive(Debug, Default)]
+pub(crate) struct Attention {
+    due: Mutex<BTreeSet<VmId>>,
+    added: Notify,
+}
+
+impl Attention {
+    /// If the VM has a task, the next one begins after it.
+    pub(crate) fn attend(&self, vm: VmId) {
+        lock(&self.due).insert(vm);
+        self.added.notify_one();
+    }
+
+    async fn next(&self, busy: &BTreeSet<VmId>) -> VmId {
+        loop {
+            if let Some(vm) = lock(&self.due).extract_if(.., |vm| !busy.contains(vm)).next() {
+                return vm;
+            }
+            self.added.notified().await;
+        }
+    }
+
+    /// Never returns.
+    pub(crate) async fn serve<F: Future<Output = ()> + Send + 'static>(&self, follow: impl Fn(VmId) -> F) {
+        let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            tokio::select! {
+                biased;
+                Some(vm) = running.next() => drop(busy.remove(&vm)),
+                vm = self.next(&busy) => {
+                    busy.insert(vm);
+                    let task = AbortOnDropHandle::new(waifud_tasks::spawn(follow(vm)));
+                    running.push(async move {
+                        if let Err(error) = task.await {
+                            tracing::error!(%vm, %error, "the task of a move or a replica has failed");
+                        }
+                        vm
+                    });
+                }
+            }
+        }
+    }
+}

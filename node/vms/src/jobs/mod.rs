@@ -1,0 +1,257 @@
+//! The long jobs of this node's VMs: snapshots, merges, moves and copies. They need no quorum.
+//!
+//! libvirt locks such jobs against each other, so each VM has a queue. The storage decides what happens to files, and the
+//! hypervisor does it for running guests. No state of a job is stored here: after a crash, the storage learns from the files
+//! that the guest has open how far a step got, and merges and moves begin again.
+//!
+//! ```text
+//!   API ────► requests ─┐            ┌─► snapshots ─► freeze
+//!                       ├─► queue ───┤
+//!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
+//!   backups ───► reading ──────┤
+//!          └───► checkpoints ──┤
+//!   other nodes ► migration ───┤
+//!   reconcile ─► access ───────┴─► takeover, removal ─► release
+//! ```
+
+mod access;
+pub(crate) mod attention;
+mod checkpoints;
+mod export;
+pub(crate) mod firmware;
+mod freeze;
+pub(crate) mod queue;
+mod reading;
+mod removal;
+mod requests;
+mod retention;
+pub(crate) mod snapshots;
+pub(crate) mod transfers;
+mod upkeep;
+
+use crate::{ahead::Notes, failover::ownership::Ownership, moves::Passages, reconcile::Proposer};
+use attention::Attention;
+pub use firmware::Pair;
+pub use queue::Problem;
+use queue::{Job, Queue};
+use rand::random;
+pub(crate) use reading::Moment;
+pub use removal::why_undeletable;
+pub use retention::SAFETY_KEPT_FOR;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+};
+use tokio::sync::{Notify, Semaphore, watch};
+use waifud_common::mutex::lock;
+use waifud_consensus::{Handle, ReadError};
+use waifud_hypervisor::{FullHypervisor, HypervisorError};
+use waifud_model::{
+    command::{Actor, Command},
+    ids::VmId,
+    name::{DiskName, SnapshotName},
+    size::ByteSize,
+    storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
+    vm::{Phase, Vm},
+};
+use waifud_storage::volumes::{CHAIN_MAX, Departure, Pools, VolumeError};
+use waifud_tasks::{Cancelled, Kind, Object, Task, Tasks};
+
+pub(crate) type Result<T> = std::result::Result<T, JobError>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum JobError {
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Hypervisor(#[from] HypervisorError),
+    #[error(transparent)]
+    State(#[from] ReadError),
+    #[error("could not use {}", .0.display())]
+    File(PathBuf, #[source] io::Error),
+    #[error("the task was cancelled")]
+    Cancelled,
+    #[error("the VM is being deleted, or has moved to another node")]
+    Deleted,
+    #[error("the VM does not have all its disks yet")]
+    NotReady,
+    #[error(
+        "it would lack the disk {0}, which the guest has but the cluster's state does not record. Stop the VM, find the \
+         disk with waifuctl disk list --unclaimed, and attach it with waifuctl disk attach"
+    )]
+    Unrecorded(DiskName),
+    #[error("there is a snapshot {0} already")]
+    NameTaken(SnapshotName),
+    #[error("a snapshot that cannot be listed now may be called {0}")]
+    NameUnsure(SnapshotName, #[source] VolumeError),
+    #[error("the snapshot is being restored")]
+    BeingRestored,
+    #[error("a VM can have {CHAINED_SNAPSHOTS_MAX} snapshots in a pool without ZFS or reflinks")]
+    TooMany,
+    #[error("a VM with a replica can have {CHAINED_SNAPSHOTS_MAX} snapshots, unless it is on ZFS")]
+    TooManyForReplica,
+    #[error("the guest stopped copying its disk, probably because a write failed")]
+    BrokenOff,
+    #[error("could not merge two files of a disk")]
+    Merge(#[source] Box<Self>),
+    #[error(
+        "a disk has reached the limit of {CHAIN_MAX} files, because merges fail; deleting snapshots does not help: {0}"
+    )]
+    Unmerged(String),
+    #[error("libvirt's domain {0} has the name or the UUID that the VM would get; rename or undefine it with virsh")]
+    DomainInTheWay(String),
+    #[error("the disk was enlarged to {0} outside waifud; give it that size with waifuctl resize or disk grow")]
+    Enlarged(ByteSize),
+    #[error(transparent)]
+    Image(#[from] waifud_storage::images::ImageError),
+    #[error(transparent)]
+    Network(#[from] waifud_net::NetworkError),
+    #[error(transparent)]
+    Propose(#[from] crate::reconcile::ProposeFailure),
+    /// Why a move to another node or a round for a replica cannot go on.
+    #[error("{0}")]
+    Migration(String),
+}
+
+impl From<Cancelled> for JobError {
+    fn from(_: Cancelled) -> Self {
+        Self::Cancelled
+    }
+}
+
+/// Works on a file of the host, where that may wait for a disk.
+pub(crate) async fn on_file<T: Send + 'static>(
+    path: PathBuf,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let file = path.clone();
+    let done = waifud_tasks::spawn_blocking(move || work(&file)).await;
+    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| JobError::File(path, error))
+}
+
+#[derive(Debug)]
+pub struct Jobs {
+    pub pools: Arc<Pools>,
+    pub hypervisor: Arc<dyn FullHypervisor>,
+    pub(crate) consensus: Handle,
+    pub proposer: Arc<dyn Proposer>,
+    pub notes: Arc<Notes>,
+    pub tasks: Tasks,
+    /// A directory with an empty file for each guest that may be frozen.
+    frozen: PathBuf,
+    pub passages: Passages,
+    /// The VMs for whose replicas this node may have a part.
+    pub(crate) replicas: Attention,
+    pub(crate) ownership: Ownership,
+    pub(crate) queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
+    scheduled: Semaphore,
+    /// Changes when a VM may need upkeep.
+    due: watch::Sender<()>,
+    /// The VMs that reconcile has to look at.
+    changed: (Mutex<BTreeSet<VmId>>, Notify),
+}
+
+impl Jobs {
+    #[expect(clippy::too_many_arguments, reason = "it is called once, with all that jobs use")]
+    pub fn new(
+        pools: Arc<Pools>,
+        hypervisor: Arc<dyn FullHypervisor>,
+        consensus: Handle,
+        proposer: Arc<dyn Proposer>,
+        notes: Arc<Notes>,
+        tasks: Tasks,
+        frozen: PathBuf,
+        passages: Passages,
+    ) -> Self {
+        Self {
+            pools,
+            hypervisor,
+            consensus,
+            proposer,
+            notes,
+            tasks,
+            frozen,
+            passages,
+            replicas: Attention::default(),
+            ownership: Ownership::default(),
+            queues: Mutex::default(),
+            scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
+            due: watch::Sender::default(),
+            changed: Default::default(),
+        }
+    }
+
+    /// Why the last upkeep of a VM failed. A change of its record may have mended anything but a merge.
+    pub fn problem_of(&self, vm: &Vm) -> Option<Problem> {
+        let queue = self.queue(vm.id);
+        let state = queue.state();
+        state.problem.clone().filter(|problem| problem.is_merge || state.generation == Some(vm.generation))
+    }
+
+    /// Why the last round for the replica of a VM has failed.
+    pub fn replica_problem(&self, vm: VmId) -> Option<String> {
+        self.queue(vm).state().replica_problem.clone()
+    }
+
+    /// The copies that moves have left here, and that expire by themselves.
+    pub async fn expendable_copies(&self) -> Result<Vec<Departure>> {
+        let mut all = self.pools.departures().await?;
+        all.retain(|copy| !copy.has_snapshots && self.passages.of(copy.vm).is_none_or(|passage| passage.id != copy.id));
+        Ok(all)
+    }
+
+    /// Whether a VM has a move that this node has not given up.
+    pub fn is_moving(&self, vm: &Vm) -> bool {
+        vm.moves.current.as_ref().is_some_and(|current| self.queue(vm.id).state().given_up != Some(current.id))
+    }
+
+    /// Makes this node's state survive a power cut, before something is done that only that state justifies.
+    pub(crate) async fn sync_state(&self) -> Result<()> {
+        self.consensus.sync().await.map_err(|error| JobError::Migration(error.to_string()))
+    }
+
+    /// Lets reconcile look at all VMs, because a pool has changed.
+    pub fn wake_all(&self) {
+        lock(&self.queues).keys().for_each(|vm| self.wake(*vm));
+    }
+
+    pub(crate) fn wake(&self, vm: VmId) {
+        lock(&self.changed.0).insert(vm);
+        self.changed.1.notify_one();
+    }
+
+    pub(crate) fn queue(&self, vm: VmId) -> Arc<Queue> {
+        Arc::clone(lock(&self.queues).entry(vm).or_insert_with(|| Queue::new(self.due.clone())))
+    }
+
+    pub(crate) fn begin(&self, vm: VmId, kind: Kind, detail: impl Into<String>, by: Option<Actor>) -> Job {
+        self.job(vm, &self.tasks.begin(kind, Object::Vm(vm), detail, by))
+    }
+
+    pub(crate) fn job(&self, vm: VmId, task: &Task) -> Job {
+        Job { vm, queue: self.queue(vm), task: task.clone() }
+    }
+
+    pub(crate) async fn record(&self, vm: VmId) -> Result<Vm> {
+        let notes = Arc::clone(&self.notes);
+        self.consensus
+            .read(move |view| view.vm(vm)?.map_or(Ok(None), |record| notes.as_here(view, record)))
+            .await?
+            .filter(|vm| vm.phase == Phase::Live)
+            .ok_or(JobError::Deleted)
+    }
+
+    /// Logs a message, and records it as an event if there is a quorum.
+    pub(crate) fn report(&self, vm: VmId, message: String) {
+        tracing::warn!(%vm, "{message}");
+        let proposer = Arc::clone(&self.proposer);
+        waifud_tasks::spawn(async move {
+            let command = Command::Storage(StorageCommand::Record { vm, event: StorageEvent::Notice(message) });
+            if let Err(error) = proposer.propose(&format!("storage/{}", random::<u64>()), command).await {
+                tracing::info!(%vm, %error, "could not record an event");
+            }
+        });
+    }
+}

@@ -1,0 +1,96 @@
+//! The jobs that users ask for. Callers must not drop them half-way; `task cancel` ends them at a safe point.
+
+use super::{
+    Jobs, Result,
+    queue::{Job, Work},
+    snapshots::Wanted,
+};
+use std::fs::File;
+use tokio::time::Instant;
+use waifud_model::{
+    command::Actor,
+    ids::{SnapshotId, VmId},
+    name::SnapshotName,
+    storage::DiskSet,
+    vm::Vm,
+};
+use waifud_storage::volumes::{Snapshot, SnapshotKind, Volumes as _};
+use waifud_tasks::{Kind, Task};
+
+impl Jobs {
+    /// Takes a snapshot, unless the VM has one with this id.
+    pub async fn create_snapshot(
+        &self,
+        vm: VmId,
+        by: Actor,
+        id: SnapshotId,
+        name: Option<SnapshotName>,
+    ) -> Result<Snapshot> {
+        let job = self.begin(vm, Kind::Snapshot, "create", Some(by));
+        job.task.finish(self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual }, 0)).await)
+    }
+
+    /// Deletes a snapshot. Its space is freed afterwards.
+    pub async fn delete_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<()> {
+        let job = self.begin(vm, Kind::Snapshot, "delete", Some(by));
+        job.task.finish(self.in_turn(&job, self.remove(&job, id)).await)
+    }
+
+    pub async fn keep_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<Snapshot> {
+        let job = self.begin(vm, Kind::Snapshot, "keep", Some(by));
+        job.task.finish(self.in_turn(&job, self.make_manual(&job, id)).await)
+    }
+
+    pub async fn note_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId, note: String) -> Result<Snapshot> {
+        let job = self.begin(vm, Kind::Snapshot, "note", Some(by));
+        job.task.finish(self.in_turn(&job, self.set_note(&job, id, note)).await)
+    }
+
+    /// Keeps a snapshot from being deleted while its restore is proposed.
+    pub async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<()> {
+        let queue = self.queue(vm.id);
+        let _place = queue.start(Work::Pin).await;
+        queue.state().pinned = Some((id, Instant::now(), vm.disk_life));
+        Ok(self.pools.snapshot(vm.id, id).await.map(drop)?)
+    }
+
+    /// Creates the disks of a new VM from a snapshot, or from the VM as it is.
+    pub async fn copy(&self, task: &Task, vm: VmId, from: Option<SnapshotId>, to: VmId) -> Result<DiskSet> {
+        let job = self.job(vm, task);
+        let copy = async {
+            let snapshot = self.source(&job, from).await?;
+            job.task.cancellable(self.pools.copy_snapshot(vm, &snapshot, to)).await??;
+            Ok(snapshot.disks)
+        };
+        let copied = self.in_turn(&job, copy).await;
+        if copied.is_err() {
+            self.pools.remove(to).await?;
+        }
+        copied
+    }
+
+    /// The root disk of a snapshot, or of the VM as it is, in a qcow2 file without a name.
+    pub async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<File> {
+        let job = self.job(vm, task);
+        let export = async {
+            let snapshot = self.source(&job, from).await?;
+            Ok(job.task.cancellable(self.pools.export(vm, &snapshot)).await??.into_file())
+        };
+        self.in_turn(&job, export).await
+    }
+
+    pub async fn source(&self, job: &Job, id: Option<SnapshotId>) -> Result<Snapshot> {
+        match id {
+            Some(id) => Ok(self.pools.snapshot(job.vm, id).await?),
+            None => self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await,
+        }
+    }
+
+    async fn in_turn<T>(&self, job: &Job, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let _turn = job.start(Work::Job).await?;
+        let done = work.await;
+        job.queue.state().rests_until = None;
+        job.queue.need_upkeep();
+        done
+    }
+}

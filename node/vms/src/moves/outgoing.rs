@@ -1,0 +1,320 @@
+//! Sends the disks, the output and the running guest of a VM to the target of its move.
+
+use super::{
+    Migrator,
+    link::{self, Delivery, Link, Request, Welcome},
+    passages::Passage,
+    refusal,
+    source::Run,
+};
+use crate::{
+    jobs::{
+        JobError, Result, on_file,
+        queue::{Job, Work},
+        snapshots::Wanted,
+    },
+    reconcile::TargetGuest,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use waifud_common::causes::chain;
+use waifud_hypervisor::Outbound;
+use waifud_model::{
+    ids::{SnapshotId, TaskId, VmId},
+    migration::{Migration, MigrationPhase, Mode},
+    size::ByteSize,
+    storage::{DiskSet, PoolKind},
+    vm::Vm,
+};
+use waifud_storage::volumes::{Route, Sender, SnapshotKind, Stage, Volume, VolumeError};
+
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// How long libvirt may take to report its own reason after a channel has failed.
+const REASON_WITHIN: Duration = Duration::from_secs(3);
+
+/// An offer that the target has taken.
+pub(crate) struct Outgoing {
+    link: Box<dyn Link>,
+    sender: Sender,
+    /// The target's paths for the images and the log.
+    files: BTreeMap<PathBuf, PathBuf>,
+    done: watch::Receiver<u64>,
+    /// How much the target has of the guest's output since its boot.
+    output: usize,
+    /// How long the guest stood still before it had arrived.
+    pub(crate) paused: Option<Duration>,
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The names and sizes of images.
+pub(crate) async fn sizes_of(images: impl Iterator<Item = &PathBuf>) -> Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::new();
+    for image in images {
+        sizes.insert(file_name(image), on_file(image.clone(), |image| image.metadata()).await?.len());
+    }
+    Ok(sizes)
+}
+
+/// Shows the bytes that are `done` as the job's progress meanwhile.
+pub(crate) async fn with_progress<T>(
+    job: &Job,
+    mut done: watch::Receiver<u64>,
+    total: Option<ByteSize>,
+    work: impl Future<Output = T>,
+) -> T {
+    let show = async {
+        while done.changed().await.is_ok() {
+            let done = ByteSize::bytes(*done.borrow());
+            job.task.progress(done, total.map(|total| total.max(done)));
+        }
+        std::future::pending::<Infallible>().await
+    };
+    tokio::select! {
+        biased;
+        result = work => result,
+        never = show => match never {},
+    }
+}
+
+impl Migrator {
+    /// Sends what the mode and the phase ask for, unless the phase ends first.
+    pub(crate) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
+        let (id, jobs) = (vm.id, &self.jobs);
+        if jobs.consensus.read(move |view| view.ahead(id)).await?.is_some() {
+            return Err(refusal("an older state was put back"));
+        }
+        let is_first = jobs.passages.of(id).is_none();
+        if is_first {
+            // After a power cut, this node must still know of the move, or it could start the guest.
+            jobs.sync_state().await?;
+            if let Err(error) = jobs.expire_and_merge(id).await {
+                tracing::warn!(vm = %id, error = chain(&error), "could not merge before a move");
+            }
+        }
+        let disks = run.job.queue.start(Work::Change).await;
+        jobs.settle(id).await?;
+        drop(disks);
+        let mut load = self.load(vm, migration).await?;
+        if let Some((why, _)) = load.obstacle(vm, migration) {
+            return Err(refusal(&why));
+        }
+        let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to);
+        let passage = Passage {
+            id: migration.id,
+            is_incoming: false,
+            is_live: migration.mode == Mode::Live,
+            name: vm.name.clone(),
+            ip: vm.ip,
+            disks: DiskSet::of(vm),
+            pools: load.needed.keys().cloned().collect(),
+            needed: load.needed.clone(),
+            shared: load.route.shared.clone(),
+            leaves_snapshots: load.leaves_snapshots || !load.incomplete.is_empty(),
+            has_left: false,
+            replica: replica.map(|replica| replica.id),
+        };
+        if is_first {
+            jobs.register_guest(id).await?;
+            jobs.passages.set(id, passage.clone()).await?;
+        }
+        let stage = match (migration.mode, migration.phase) {
+            (Mode::Live, _) => Stage::Open,
+            _ if replica.is_some() => Stage::Closed,
+            (Mode::Restart, MigrationPhase::Copying) if load.route.shared.len() == load.route.pools.len() => {
+                run.attempt.copied = Some(migration.phase);
+                return Ok(());
+            }
+            (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(&run.job, migration, 1).await {
+                Ok(snapshot) => Stage::Early(snapshot),
+                Err(error) => {
+                    run.job.task.log(format!("nothing is copied before the guest stops: {}", chain(&error)));
+                    run.attempt.copied = Some(migration.phase);
+                    return Ok(());
+                }
+            },
+            _ if load.route.is_whole && load.cargo.kinds.values().any(|kind| *kind == Some(PoolKind::Zfs)) => {
+                self.snapshot(&run.job, migration, 2).await.map(|_| Stage::Closed)?
+            }
+            _ => Stage::Closed,
+        };
+        let Run { job, attempt, outgoing, away_since, .. } = run;
+        let work = async {
+            let outgoing = match outgoing {
+                Some(outgoing) => outgoing,
+                None => outgoing
+                    .insert(self.offer(id, migration, passage, load.cargo.images.iter().cloned().collect()).await?),
+            };
+            *away_since = None;
+            if let Some(replica) = replica {
+                let Outgoing { sender, done, .. } = outgoing;
+                sender.wire.send(&Delivery::Disks).await?;
+                let (theirs, point) = (sender.holdings().await?, self.take_point(job, vm, replica).await?);
+                let send = jobs.pools.replicate(id, (&point, BTreeSet::new()), theirs, sender);
+                with_progress(job, done.clone(), None, send).await?;
+                if (migration.mode, migration.phase) == (Mode::Restart, MigrationPhase::Copying) {
+                    attempt.copied = Some(migration.phase);
+                    return Ok(());
+                }
+                load.route.point = Some(point.id);
+            }
+            if !matches!(stage, Stage::Early(_)) {
+                jobs.pools.lend(id, &load.route.shared, migration.to, migration.id).await?;
+            }
+            let volumes = self.send_disks(job, vm, (&load.route, load.bytes()), stage, outgoing).await?;
+            if !matches!(stage, Stage::Early(_)) {
+                self.send_output(id, outgoing).await?;
+            }
+            if stage == Stage::Open {
+                let outbound = Outbound {
+                    shared: volumes.keys().filter(|path| jobs.pools.is_in(&load.route.shared, path)).cloned().collect(),
+                    volumes,
+                    files: outgoing.files.clone(),
+                    only_tops: load.route.is_whole,
+                    rate: migration.rate,
+                };
+                outgoing.paused = Some(self.send_guest(job, migration.id, outbound, outgoing).await?);
+                attempt.has_left = true;
+                attempt.target = TargetGuest::Waits;
+            }
+            attempt.copied = Some(migration.phase);
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            sent = work => sent,
+            ended = self.phase_ends(id, migration) => ended.and(Err(refusal("it was cancelled"))),
+        }
+    }
+
+    /// Takes the temporary snapshot with this number, unless the move has it already.
+    async fn snapshot(&self, job: &Job, migration: &Migration, number: u64) -> Result<SnapshotId> {
+        let id = SnapshotId::from_random(migration.id.get() ^ number);
+        Ok(self.jobs.take(job, Wanted { id, name: None, kind: SnapshotKind::Temporary }, 0).await?.id)
+    }
+
+    async fn offer(
+        &self,
+        vm: VmId,
+        migration: &Migration,
+        passage: Passage,
+        mut images: Vec<PathBuf>,
+    ) -> Result<Outgoing> {
+        let live = self.jobs.hypervisor.find(vm).await?.and_then(|domain| domain.live);
+        images.extend(live.into_iter().flat_map(|live| [live.cd, live.extras.drivers_cd]).flatten());
+        let sizes = sizes_of(images.iter()).await?;
+        let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
+        let mut wire = link::open(&*link).await?;
+        let Welcome { images: there, log } = wire.ask(&Request::Offer(vm, Box::new(passage), sizes)).await?;
+        let files =
+            images.into_iter().filter_map(|image| there.get(&file_name(&image)).cloned().map(|there| (image, there)));
+        let (count, done) = watch::channel(0);
+        let files = files.chain([(self.logs.path(vm), log)]).collect();
+        Ok(Outgoing { link, sender: Sender::new(wire, migration.rate, count), files, done, output: 0, paused: None })
+    }
+
+    async fn send_disks(
+        &self,
+        job: &Job,
+        vm: &Vm,
+        (route, total): (&Route, ByteSize),
+        stage: Stage,
+        Outgoing { sender, done, .. }: &mut Outgoing,
+    ) -> Result<BTreeMap<PathBuf, Volume>> {
+        let (disks, variables) = (DiskSet::of(vm), self.jobs.variables(vm.id, vm.disk_life).await?);
+        sender.wire.send(&Delivery::Disks).await?;
+        let send = self.jobs.pools.send(vm.id, (&disks, variables), route, stage, sender);
+        Ok(with_progress(job, done.clone(), Some(total), send).await?)
+    }
+
+    async fn output(&self, vm: VmId) -> Result<[Vec<u8>; 2]> {
+        let logs = self.logs.clone();
+        on_file(logs.path(vm), move |_| logs.last_boots(vm)).await
+    }
+
+    async fn send_output(&self, vm: VmId, outgoing: &mut Outgoing) -> Result<()> {
+        for boot in self.output(vm).await? {
+            outgoing.output = boot.len();
+            outgoing.deliver(&Delivery::Log { is_new_boot: true }, &boot).await?;
+        }
+        if let Some(usage) = self.usage.pack(vm) {
+            outgoing.deliver(&Delivery::Usage, &usage).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends what a guest wrote to its console while it was moved. The move does not depend on that.
+    pub(crate) async fn send_last_output(&self, vm: VmId, outgoing: Option<Outgoing>) {
+        let Some(mut outgoing) = outgoing.filter(|outgoing| outgoing.paused.is_some()) else { return };
+        let send = async {
+            let [_, output] = self.output(vm).await?;
+            outgoing
+                .deliver(&Delivery::Log { is_new_boot: false }, output.get(outgoing.output..).unwrap_or_default())
+                .await
+        };
+        if let Err(error) = send.await {
+            tracing::warn!(%vm, error = chain(&error), "the end of a guest's console log did not move with it");
+        }
+    }
+
+    /// All channels are closed when this ends, so the guest never waits for a dead target.
+    async fn send_guest(&self, job: &Job, id: TaskId, outbound: Outbound, outgoing: &mut Outgoing) -> Result<Duration> {
+        let (vm, hypervisor, link) = (job.vm, &self.jobs.hypervisor, &*outgoing.link);
+        let interrupt = CancellationToken::new();
+        job.queue.state().interrupt = interrupt.clone();
+        let _running = job.queue.start(Work::Transfer).await;
+        let live = hypervisor.find(vm).await?.and_then(|domain| domain.live);
+        if live.iter().flat_map(|live| &live.disks).any(|disk| !outbound.volumes.contains_key(&disk.path)) {
+            return Err(refusal("the guest has other disks than its record; reboot it, or move it with --restart"));
+        }
+        let (channels, opened) = mpsc::unbounded_channel();
+        let before = ByteSize::bytes(*outgoing.done.borrow());
+        let show = async {
+            loop {
+                sleep(PROGRESS_EVERY).await;
+                if let Ok(Some((done, total))) = hypervisor.sending(vm).await
+                    && total > ByteSize::ZERO
+                {
+                    job.task.progress(before + done, Some(before + total));
+                }
+            }
+        };
+        let mut send = hypervisor.send_guest(vm, outbound, channels);
+        let failure: JobError = tokio::select! {
+            biased;
+            sent = &mut send => return Ok(sent?),
+            () = interrupt.cancelled() => refusal("the guest had to be stopped, paused or resumed"),
+            Err(error) = link::carry(link, vm, id, opened) => error,
+            Err(error @ VolumeError::Target(_)) = outgoing.sender.wire.reply::<()>() => error.into(),
+            never = show => never,
+        };
+        match timeout(REASON_WITHIN, send).await {
+            Ok(Ok(paused)) => Ok(paused),
+            Ok(Err(error)) if matches!(failure, JobError::Volume(VolumeError::Link(_))) => {
+                Err(JobError::Migration(format!("{}; {}", chain(&failure), chain(&error))))
+            }
+            _ => Err(failure),
+        }
+    }
+}
+
+impl Outgoing {
+    async fn deliver(&mut self, what: &Delivery, bytes: &[u8]) -> Result<()> {
+        let wire = &mut self.sender.wire;
+        wire.send(what).await?;
+        wire.send_bytes(bytes).await?;
+        Ok(wire.reply().await?)
+    }
+}

@@ -1,0 +1,100 @@
+//! A node's notes of the moves that it takes part in. One is written before a move changes anything here, and removed when
+//! the VM has arrived or nothing is left of it. Reconcile keeps away from the VM in between, except on the source of a
+//! move that still runs.
+
+use crate::jobs::{Result, attention::Attention, on_file};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    net::Ipv4Addr,
+    path::PathBuf,
+    sync::Mutex,
+};
+use waifud_common::{files, mutex::lock};
+use waifud_model::{
+    ids::{TaskId, VmId},
+    name::{PoolName, VmName},
+    size::ByteSize,
+    storage::DiskSet,
+};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Passage {
+    pub(crate) id: TaskId,
+    pub is_incoming: bool,
+    #[serde(default)]
+    pub(crate) is_live: bool,
+    pub(crate) name: VmName,
+    pub(crate) ip: Ipv4Addr,
+    pub(crate) disks: DiskSet,
+    /// The target's pools.
+    pub(crate) pools: BTreeSet<PoolName>,
+    /// About how much each of them gets.
+    #[serde(default)]
+    pub(crate) needed: BTreeMap<PoolName, ByteSize>,
+    /// The pools that the two nodes share. The source lends the target what the VM has there.
+    #[serde(default)]
+    pub(crate) shared: BTreeSet<PoolName>,
+    pub(crate) leaves_snapshots: bool,
+    /// The guest was sent, and the cluster did not record that at once.
+    pub(crate) has_left: bool,
+    /// The target has this replica. Whichever node the VM is not on afterwards keeps the snapshots, and has it then.
+    #[serde(default)]
+    pub(crate) replica: Option<TaskId>,
+}
+
+#[derive(Debug)]
+pub struct Passages {
+    dir: PathBuf,
+    all: Mutex<BTreeMap<VmId, Passage>>,
+    pub(crate) due: Attention,
+}
+
+impl Passages {
+    pub fn open(dir: PathBuf) -> io::Result<Self> {
+        let mut all = BTreeMap::new();
+        for entry in files::if_exists(fs::read_dir(&dir))?.into_iter().flatten() {
+            let path = entry?.path();
+            if let Some(vm) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json")?.parse().ok()) {
+                // Without it, this node could resume a guest that also runs on the other one.
+                let remedy = format!(
+                    "it is about a move of VM {vm}. Cancel that through another node (waifuctl migrate {vm} --cancel). If \
+                     waifuctl show names another node than this one, end any guest here (virsh destroy {vm}). Then delete the file"
+                );
+                all.extend(files::read_json(&path, &remedy)?.map(|passage| (vm, passage)));
+            }
+        }
+        let due = Attention::default();
+        all.keys().for_each(|vm| due.attend(*vm));
+        Ok(Self { dir, all: Mutex::new(all), due })
+    }
+
+    pub fn of(&self, vm: VmId) -> Option<Passage> {
+        lock(&self.all).get(&vm).cloned()
+    }
+
+    pub(crate) fn attend(&self, vm: VmId) {
+        self.due.attend(vm);
+    }
+
+    pub(crate) async fn set(&self, vm: VmId, passage: Passage) -> Result<()> {
+        let (dir, text) = (self.dir.clone(), serde_json::to_vec_pretty(&passage));
+        on_file(self.path(vm), move |path| files::private_dir(&dir).and_then(|()| files::replace(path, &text?)))
+            .await?;
+        lock(&self.all).insert(vm, passage);
+        self.attend(vm);
+        Ok(())
+    }
+
+    pub(crate) async fn remove(&self, vm: VmId) -> Result<()> {
+        let dir = self.dir.clone();
+        on_file(self.path(vm), move |path| files::remove(path).and_then(|_| files::sync(&dir))).await?;
+        lock(&self.all).remove(&vm);
+        Ok(())
+    }
+
+    fn path(&self, vm: VmId) -> PathBuf {
+        self.dir.join(format!("{vm}.json"))
+    }
+}

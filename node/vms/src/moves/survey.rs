@@ -1,0 +1,243 @@
+//! Finds out what a move would send, and what only the two nodes know against it. Changes nothing.
+
+use super::{
+    Migrator,
+    link::{self, Request, Verdict},
+    outgoing::sizes_of,
+};
+use crate::jobs::{JobError, Result};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::{Instant, timeout};
+use waifud_common::causes::chain;
+use waifud_control::ports::Survey;
+use waifud_hypervisor::HostFacts;
+use waifud_model::{
+    failover::{is_on_ceph, is_shared},
+    migration::Migration,
+    name::{PoolName, SnapshotName},
+    node::Node,
+    size::ByteSize,
+    storage::{DiskSet, PoolKind, PoolRecord},
+    vm::Vm,
+};
+use waifud_storage::volumes::{Cargo, Route, SnapshotKind, VolumeError};
+
+/// Enough to fill a connection's window twice.
+const PROBE: usize = 8 << 20;
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
+
+/// What goes where.
+#[derive(Debug)]
+pub(crate) struct Load {
+    pub(crate) cargo: Cargo,
+    pub(crate) route: Route,
+    pub(crate) leaves_snapshots: bool,
+    /// The snapshots that stay behind in any case, because they lack a disk.
+    pub(crate) incomplete: Vec<SnapshotName>,
+    /// About how many bytes each pool of the target gets.
+    pub(crate) needed: BTreeMap<PoolName, ByteSize>,
+    nodes: [Node; 2],
+}
+
+impl Load {
+    pub(crate) fn bytes(&self) -> ByteSize {
+        self.needed.values().copied().sum()
+    }
+
+    /// Why the disks cannot take this route, and the remedy.
+    pub(crate) fn obstacle(&self, vm: &Vm, migration: &Migration) -> Option<(String, String)> {
+        let (name, to, Route { pools, shared, .. }) = (&vm.name, &migration.to_name, &self.route);
+        let [here, there] = self.nodes.each_ref().map(|node| &node.pools);
+        // An undone move could not tell its copies from the VM's own images there.
+        let is_mixed =
+            |(from, to): &(&PoolName, &PoolName)| from != to && pools.contains_key(*to) && is_shared([here, there], to);
+        if let Some((from, pool)) = pools.iter().find(is_mixed) {
+            let remedy = "move it without --pool; waifuctl disk move changes the pool of a disk".to_owned();
+            return Some((
+                format!("it has something in pool {pool} already, so what is in {from} cannot go there in a move"),
+                remedy,
+            ));
+        }
+        if let Some(pool) = shared.first().filter(|_| self.leaves_snapshots) {
+            let remedy = "move it without --pool and --without-snapshots, to a node with the same pools".to_owned();
+            return Some((format!("its snapshots cannot stay behind, because {to} shares pool {pool}"), remedy));
+        }
+        (self.leaves_snapshots && !migration.without_snapshots).then(|| {
+            let uses_ceph = pools.iter().any(|(from, to)| is_on_ceph(here, from) || is_on_ceph(there, to));
+            let between = if uses_ceph { "to or from a pool on Ceph" } else { "between a directory and ZFS" };
+            let remedy = format!(
+                "choose a pool of the same kind with --pool, or leave them behind: waifuctl migrate {name} --to {to} --without-snapshots"
+            );
+            (format!("its snapshots cannot move {between}"), remedy)
+        })
+    }
+}
+
+impl Migrator {
+    pub(crate) async fn load(&self, vm: &Vm, migration: &Migration) -> Result<Load> {
+        let cargo = self.jobs.pools.cargo(vm.id, &DiskSet::of(vm)).await?;
+        let (me, to, image) = (self.me, migration.to, vm.spec.image.clone());
+        let read = self.jobs.consensus.read(move |view| {
+            Ok((view.node(me)?.zip(view.node(to)?), view.template_version(&image.template, image.version)?))
+        });
+        let (nodes, image) = read.await?;
+        let (source, target) = nodes.ok_or_else(|| JobError::Migration("one of its nodes was removed".to_owned()))?;
+        let pools: BTreeMap<_, _> = cargo.kinds.keys().map(|pool| (pool.clone(), migration.pool_for(pool))).collect();
+        let is_common =
+            |(from, to): &(&PoolName, &PoolName)| from == to && is_shared([&source.pools, &target.pools], to);
+        let shared: BTreeSet<_> = pools.iter().filter(is_common).map(|(pool, _)| pool.clone()).collect();
+        // A pool that the target lacks is another obstacle.
+        let keeps_kind = |(pool, kind): (_, &Option<PoolKind>)| {
+            let is_alike = |there: &PoolRecord| Some(there.kind) == *kind && there.kind != PoolKind::Rbd;
+            shared.contains(pool) || (kind.is_some() && target.pools.get(&pools[pool]).is_none_or(is_alike))
+        };
+        let is_whole = cargo.kinds.iter().all(keeps_kind) && !(migration.without_snapshots && cargo.snapshots > 0);
+        // Only a directory's files stand on the target's own copy of the image.
+        let root = &vm.spec.hardware.pool;
+        let image = image.filter(|image| {
+            image.least_disk() > ByteSize::ZERO && !(is_whole && cargo.kinds.get(root) == Some(&Some(PoolKind::Dir)))
+        });
+        let snapshots = cargo.snapshot_bytes.iter().filter(|_| is_whole);
+        let mut needed = BTreeMap::<_, ByteSize>::new();
+        for (pool, bytes) in
+            cargo.disk_bytes.iter().chain(snapshots).chain(image.as_ref().map(|image| (root, &image.size)))
+        {
+            let sum = needed.entry(migration.pool_for(pool)).or_default();
+            *sum = *sum + *bytes;
+        }
+        needed.retain(|pool, _| !shared.contains(pool));
+        if vm.has_replica_on(to) && cargo.has_points {
+            needed.values_mut().for_each(|bytes| *bytes = ByteSize::ZERO);
+        }
+        let leaves_snapshots = !is_whole && cargo.snapshots > 0;
+        let mut all = self.jobs.pools.snapshots(vm.id).await?;
+        all.retain(|snapshot| {
+            snapshot.incomplete && matches!(snapshot.kind, SnapshotKind::Manual | SnapshotKind::Stranded)
+        });
+        Ok(Load {
+            cargo,
+            incomplete: all.into_iter().map(|snapshot| snapshot.name).collect(),
+            route: Route { pools, is_whole, point: None, shared },
+            leaves_snapshots,
+            needed,
+            nodes: [source, target],
+        })
+    }
+
+    /// With `measure`, it also sends a few MiB to find the speed. The target gets the `earlier` bytes of other VMs first.
+    pub async fn survey(
+        &self,
+        vm: &Vm,
+        migration: &Migration,
+        measure: bool,
+        earlier: &BTreeMap<PoolName, ByteSize>,
+    ) -> Result<Survey> {
+        let load = self.load(vm, migration).await?;
+        let domain = self.jobs.hypervisor.find(vm.id).await?;
+        let is_on = domain.as_ref().is_some_and(|domain| domain.state.is_active());
+        let started_with = domain.and_then(|domain| domain.live?.extras.fixed.remove("devices"));
+        let snapshots = u32::try_from(load.cargo.snapshots).unwrap_or(u32::MAX);
+        let mut survey = Survey {
+            is_on,
+            bytes: load.bytes(),
+            needed: load.needed.clone(),
+            incomplete: load.incomplete.clone(),
+            snapshots,
+            leaves_snapshots: load.leaves_snapshots,
+            has_shared: !load.route.shared.is_empty(),
+            ..Survey::default()
+        };
+        let (name, to) = (&vm.name, &migration.to_name);
+        survey.obstacles.extend(load.obstacle(vm, migration));
+        if let Err(error) = sizes_of(load.cargo.images.iter()).await {
+            survey.obstacles.push((
+                format!("an image below its disks is missing: {}", chain(&error)),
+                "waifuctl doctor".to_owned(),
+            ));
+        }
+        let with_earlier = |(pool, bytes): (&PoolName, &ByteSize)| {
+            (pool.clone(), *bytes + earlier.get(pool).copied().unwrap_or_default())
+        };
+        let needed = load.needed.iter().map(with_earlier).collect();
+        let ask = async {
+            let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
+            let verdict: Verdict = link::open(&*link).await?.ask(&Request::Survey(vm.id, needed)).await?;
+            if measure {
+                let (mut wire, bytes) = (link::open(&*link).await?, vec![1; PROBE]);
+                let began = Instant::now();
+                wire.send(&Request::Probe).await?;
+                wire.send_bytes(&bytes).await?;
+                wire.reply::<()>().await?;
+                survey.per_second = Some(ByteSize::bytes((PROBE as f64 / began.elapsed().as_secs_f64()) as u64));
+            }
+            Ok::<_, JobError>(verdict)
+        };
+        let (here, answer) = tokio::join!(self.jobs.hypervisor.host_facts(vm.id), timeout(ANSWERS_WITHIN, ask));
+        let here = here?;
+        match answer.map_err(|error| chain(&error)).and_then(|answer| answer.map_err(|error| chain(&error))) {
+            Ok(Verdict { host, problems, erases }) => {
+                survey.erases = erases;
+                let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
+                survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));
+                survey.live_obstacles = live_obstacles(vm, &load.nodes, [&here, &host]);
+                let devices = Some(vm.spec.hardware.devices.to_string()).filter(|names| !names.is_empty());
+                survey.live_obstacles.extend(devices.or(started_with).map(|names| {
+                    let why =
+                        format!("the guest has devices of {} ({names}), which cannot follow it", load.nodes[0].name);
+                    (
+                        why,
+                        format!(
+                            "take them away with waifuctl set {name} --device '', and reboot it if that is pending"
+                        ),
+                    )
+                }));
+            }
+            Err(why) => {
+                survey.obstacles.push((format!("{to} could not be asked: {why}"), "waifuctl doctor".to_owned()))
+            }
+        }
+        Ok(survey)
+    }
+}
+
+/// Why a running guest cannot go from the first host to the second, each with a remedy other than a restart.
+fn live_obstacles(vm: &Vm, [source, target]: &[Node; 2], [here, there]: [&HostFacts; 2]) -> Vec<(String, String)> {
+    let (name, to, kvm) = (&vm.name, &target.name, source.capacity.kvm);
+    let hardware = &vm.spec.hardware;
+    let has_host_cpu =
+        hardware.cpu_model.named().is_none() || (hardware.nested && hardware.cpu_model.baseline().is_some());
+    let baseline = format!("waifuctl set {name} --cpu-model x86-64-v2, and reboot it");
+    let ((major, minor), other_node) = (there.qemu, "choose another node".to_owned());
+    let machine = here.guest_machine.as_ref().filter(|machine| !there.machines.contains(*machine));
+    let has_cpu = here.cpu.0 == there.cpu.0 && here.cpu.1.is_subset(&there.cpu.1);
+    let all = [
+        (here.uuid == there.uuid).then(|| {
+            let remedy = format!(
+                "on {to}, put a new one from uuidgen into /etc/libvirt/libvirtd.conf as host_uuid, and restart libvirtd"
+            );
+            (format!("{to} has the same host UUID as {}, as cloned machines do", source.name), remedy)
+        }),
+        (kvm != target.capacity.kvm)
+            .then(|| (format!("only one of {} and {to} has KVM", source.name), other_node.clone())),
+        (kvm && here.cpu_vendor != there.cpu_vendor).then(|| (format!("{to} has a CPU of another vendor"), other_node)),
+        (kvm && has_host_cpu && !has_cpu)
+            .then(|| (format!("the guest has its host's CPU model, and {to} has another one"), baseline.clone())),
+        (has_host_cpu && there.qemu < here.qemu).then(|| {
+            (
+                format!("the guest has its host's CPU model, and {to} has the older QEMU {major}.{minor}"),
+                format!("upgrade QEMU on {to}; or {baseline}"),
+            )
+        }),
+        machine.map(|machine| {
+            (
+                format!("QEMU {major}.{minor} on {to} lacks the guest's machine type {machine}"),
+                format!("upgrade QEMU on {to}"),
+            )
+        }),
+    ];
+    all.into_iter().flatten().collect()
+}

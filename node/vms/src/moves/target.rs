@@ -1,0 +1,275 @@
+//! The target of a move: it answers the source's requests, as long as its own replica has the move.
+
+use super::{
+    AGAIN, Migrator,
+    link::{self, Delivery, Request, Verdict, Welcome},
+    passages::Passage,
+    refusal,
+};
+use crate::jobs::{JobError, Result, on_file, queue::Work};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    path::PathBuf,
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+use waifud_common::causes::chain;
+use waifud_hypervisor::Line;
+use waifud_model::{
+    digest::Sha256,
+    ids::{NodeId, TaskId, VmId},
+    level,
+    name::{PoolName, TemplateName},
+    size::ByteSize,
+    template::{ImageFormat, Source, TemplateVersion},
+    vm::Vm,
+};
+use waifud_storage::volumes::{Departure, DiskFile, VolumeError, wire::Wire};
+
+/// How long this node may be behind the source, with its replica or with an earlier move of the VM.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
+
+impl Migrator {
+    /// Serves one stream of the node `from`.
+    pub async fn serve(&self, from: NodeId, line: Box<dyn Line>) {
+        let mut wire = Wire(line);
+        let served = match self.answer(from, &mut wire).await {
+            Ok(Some(local)) => link::join(local, wire).await,
+            Ok(None) => Ok(()),
+            Err(error @ JobError::Volume(VolumeError::Link(_))) => Err(error),
+            Err(error) => wire.refuse(chain(&error)).await.map_err(JobError::from),
+        };
+        if let Err(error) = served {
+            tracing::debug!(%from, error = chain(&error), "a stream of a move has ended early");
+        }
+    }
+
+    /// Returns the hypervisor's end if the stream is a channel.
+    async fn answer(&self, from: NodeId, wire: &mut Wire) -> Result<Option<Box<dyn Line>>> {
+        let hypervisor = &self.jobs.hypervisor;
+        match wire.receive().await? {
+            Request::Survey(vm, needed) => {
+                // What an earlier move has left would vanish while it is examined.
+                let current = self.read(vm).await?.and_then(|record| record.moves.current);
+                self.cleared_up(vm, current.map(|current| current.id)).await?;
+                wire.answer(self.verdict(vm, needed).await?).await?;
+            }
+            Request::Probe => {
+                wire.bytes().await?;
+                wire.answer(()).await?;
+            }
+            Request::Offer(vm, passage, images) => self.take(from, vm, *passage, images, wire).await?,
+            Request::Channel(vm, id, channel) => {
+                self.incoming(from, vm, id).await?;
+                let local = hypervisor.accept_channel(vm, channel).await?;
+                wire.answer(()).await?;
+                return Ok(Some(local));
+            }
+            Request::Standing(vm, epoch) => wire.answer(self.standing(from, vm, epoch).await?).await?,
+            Request::HandIn(vm, replica) => self.hand_in(from, (vm, replica), wire).await?,
+            Request::Round(vm, replica, images) => self.take_round(from, (vm, replica), images, wire).await?,
+            Request::HasGuest(vm, id) => {
+                let is_on = hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active());
+                // Without a passage, the VM has arrived in a history that the source does not know.
+                let has_it = match self.jobs.passages.of(vm) {
+                    Some(passage) => passage.id == id && is_on,
+                    None => !self.jobs.pools.places(vm).await?.is_empty(),
+                };
+                wire.answer(has_it).await?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether this node can take so many bytes of a VM.
+    async fn verdict(&self, vm: VmId, needed: BTreeMap<PoolName, ByteSize>) -> Result<Verdict> {
+        let host = self.jobs.hypervisor.host_facts(vm).await?;
+        let expendable = self.expendable().await?;
+        let mut problems = Vec::new();
+        let mut erases = BTreeSet::new();
+        for (pool, bytes) in needed {
+            match self.jobs.pools.room_for(vm, &pool, bytes, &expendable).await {
+                Ok(copies) => erases.extend(copies.iter().map(|copy| format!("the old copy {}", copy.file()))),
+                Err(error @ VolumeError::Reserve { .. }) => problems.push(format!("needs {bytes}, but {error}")),
+                Err(error) => problems.push(format!("cannot take it: {}", chain(&error))),
+            }
+        }
+        if self.jobs.passages.of(vm).is_none() {
+            problems.extend(self.in_the_way(vm).await?);
+        }
+        Ok(Verdict { host, problems, erases: erases.into_iter().collect() })
+    }
+
+    /// What may give way to a move. An older source would not show that in its plan.
+    async fn expendable(&self) -> Result<Vec<Departure>> {
+        if self.jobs.consensus.applied().borrow().level < level::FOURTH {
+            return Ok(Vec::new());
+        }
+        self.jobs.expendable_copies().await
+    }
+
+    async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
+        let record = self.read(vm).await?;
+        let is_replica = record.as_ref().is_some_and(|record| record.has_replica_on(self.me));
+        let mut all = self.jobs.pools.inventory().await?;
+        // These are cleared away when the move begins.
+        if let Some(record) = &record
+            && self.jobs.pools.has_former_disks(record).await?
+        {
+            all.retain(|disk| self.jobs.pools.is_shared(&disk.pool));
+        }
+        all.retain(|disk| disk.vm == vm && (disk.which.is_some() || !is_replica));
+        if let Some(old) = self.jobs.pools.deleted_disks().await?.iter().find(|disk| disk.vm == vm) {
+            return Ok(Some(format!(
+                "has {} from before a failover. Make it the replica first, which saves that as a snapshot, or delete it with \
+                 waifuctl disk delete",
+                old.name()
+            )));
+        }
+        // So is a domain that is off, and has no disks of its own. A node keeps one if it was put back to an older state.
+        let is_on_ceph =
+            record.is_some_and(|record| record.spec.disks().all(|(pool, _)| self.jobs.pools.is_shared(pool)));
+        let has_domain =
+            self.jobs.hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active() || !is_on_ceph);
+        let disks = Vec::from_iter(all.iter().map(DiskFile::name)).join(", ");
+        let wait = "Just after a failover, try again in a moment";
+        Ok(match (all.is_empty(), has_domain) {
+            (true, false) => None,
+            (true, true) => Some(format!("has the libvirt domain {vm} of this VM, which no record mentions. {wait}")),
+            (false, _) => Some(format!(
+                "has other disks of this VM, which no record mentions: {disks}. {wait}. Otherwise see waifuctl disk list \
+                 --unclaimed, and attach them to another VM or delete them"
+            )),
+        })
+    }
+
+    /// The VM that `from` moves to this node.
+    async fn incoming(&self, from: NodeId, vm: VmId, id: TaskId) -> Result<Vm> {
+        let is_it = |record: &Vm| {
+            record.node == from && record.moves.current.iter().any(|current| (current.id, current.to) == (id, self.me))
+        };
+        self.caught_up(vm, is_it).await?.ok_or_else(|| refusal("its copy of the cluster's state lacks this move"))
+    }
+
+    /// Waits a while for this node's state to have such a record.
+    pub(crate) async fn caught_up(&self, vm: VmId, is_it: impl Fn(&Vm) -> bool) -> Result<Option<Vm>> {
+        let mut applied = self.jobs.consensus.applied();
+        let find = async {
+            loop {
+                if let Some(record) = self.read(vm).await?.filter(&is_it) {
+                    return Ok(Some(record));
+                }
+                drop(timeout(AGAIN, applied.changed()).await);
+            }
+        };
+        timeout(CATCH_UP_WITHIN, find).await.unwrap_or(Ok(None))
+    }
+
+    /// Waits a while until nothing is left here of the VM's moves, except of this one.
+    pub(crate) async fn cleared_up(&self, vm: VmId, except: Option<TaskId>) -> Result<()> {
+        let settled = async {
+            while self.jobs.passages.of(vm).is_some_and(|earlier| Some(earlier.id) != except) {
+                sleep(AGAIN / 10).await;
+            }
+        };
+        timeout(CATCH_UP_WITHIN, settled)
+            .await
+            .map_err(|_| refusal("it has not cleared up after an earlier move of this VM"))
+    }
+
+    async fn take(
+        &self,
+        from: NodeId,
+        vm: VmId,
+        passage: Passage,
+        images: BTreeMap<String, u64>,
+        wire: &mut Wire,
+    ) -> Result<()> {
+        let (id, passages) = (passage.id, &self.jobs.passages);
+        let record = self.incoming(from, vm, id).await?;
+        self.cleared_up(vm, Some(id)).await?;
+        let _turn = self.jobs.queue(vm).start(Work::Job).await;
+        if passages.of(vm).is_none() {
+            self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
+            let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
+            if has_domain {
+                self.remove_guest(vm).await?;
+            }
+            if has_domain || self.jobs.pools.has_former_disks(&record).await? {
+                self.jobs.pools.depart_by_takeover(&record).await?;
+            }
+            passages.set(vm, Passage { is_incoming: true, ..passage.clone() }).await?;
+        }
+        let pools = &self.jobs.pools;
+        let _hold = pools.hold(vm, passage.needed, images.keys().cloned().collect(), &self.expendable().await?).await?;
+        pools.expect(&record);
+        let logs = self.logs.clone();
+        on_file(logs.path(vm), move |_| logs.remove(vm)).await?;
+        wire.answer(Welcome { images: self.fetch(record, images).await?, log: self.logs.path(vm) }).await?;
+        loop {
+            // QEMU copies the disks of a running guest meanwhile, and knows no reserve.
+            let delivery = tokio::select! {
+                biased;
+                delivery = wire.receive() => delivery?,
+                full = pools.reserve_reached(&passage.pools), if passage.is_live => return Err(full.into()),
+            };
+            match delivery {
+                Delivery::Disks => pools.take(vm, wire).await?,
+                Delivery::Usage => {
+                    self.usage.take(vm, &wire.bytes().await?);
+                    wire.answer(()).await?;
+                }
+                Delivery::Log { is_new_boot } => {
+                    let (logs, output) = (self.logs.clone(), wire.bytes().await?);
+                    let append = move |_: &_| {
+                        if is_new_boot { logs.begin(vm) } else { Ok(()) }.and_then(|()| logs.append(vm, &output))
+                    };
+                    on_file(self.logs.path(vm), append).await?;
+                    wire.answer(()).await?;
+                }
+            }
+        }
+    }
+
+    /// Gets the images of the record, and those with these names and sizes. Each is verified by the digest in its name.
+    pub(crate) async fn fetch(&self, vm: Vm, named: BTreeMap<String, u64>) -> Result<BTreeMap<String, PathBuf>> {
+        let recorded = self.jobs.consensus.read(move |view| {
+            let images = iter::once(&vm.spec.image).chain(vm.spec.hardware.cds());
+            images
+                .filter_map(|image| view.template_version(&image.template, image.version).transpose())
+                .collect::<std::result::Result<Vec<_>, _>>()
+        });
+        for version in recorded.await? {
+            self.images.ensure(&version).await?;
+        }
+        let mut paths = BTreeMap::new();
+        for (name, size) in named {
+            let version = self.version_of(&name, ByteSize::bytes(size));
+            let version =
+                version.ok_or_else(|| refusal(&format!("the guest uses {name}, which is no image of this cluster")))?;
+            paths.insert(name, self.images.ensure(&version).await?);
+        }
+        Ok(paths)
+    }
+
+    /// What the store needs to know of an image. A snapshot may stand on one whose template version was deleted.
+    fn version_of(&self, file: &str, size: ByteSize) -> Option<TemplateVersion> {
+        let (digest, format) = file.split_once('.')?;
+        Some(TemplateVersion {
+            template: TemplateName::none(),
+            version: digest.parse().ok()?,
+            sha256: Sha256([0; 32]),
+            size,
+            virtual_size: ByteSize::ZERO,
+            format: serde_json::from_value::<ImageFormat>(format.into()).ok()?,
+            source: Source::Upload,
+            origin: self.me,
+            added_at: Default::default(),
+            sha512: None,
+            system: Default::default(),
+            converted: None,
+            reserved_until: None,
+        })
+    }
+}

@@ -1,0 +1,227 @@
+//! The part of the node that has a replica. After a failover that is the old owner, which first gives up its guest and disks.
+
+use crate::{
+    failover::ownership::Standing,
+    jobs::{
+        JobError, Result,
+        queue::{Place, Work},
+    },
+    moves::{Migrator, refusal},
+};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::{sync::watch, time::timeout};
+use tokio_util::sync::CancellationToken;
+use waifud_common::causes::chain;
+use waifud_model::{
+    ids::{NodeId, TaskId, VmId},
+    replica::Point,
+    vm::Vm,
+};
+use waifud_storage::volumes::{Sender, Snapshot, SnapshotKind, VolumeError, Volumes as _, wire::Wire};
+
+/// How long a failover waits for the end of a move to this node.
+const FREE_WITHIN: Duration = Duration::from_secs(15);
+
+impl Migrator {
+    /// Answers a node that takes itself for the owner in this epoch.
+    pub(crate) async fn standing(&self, from: NodeId, id: VmId, epoch: u32) -> Result<Standing> {
+        let vm = self.read(id).await?.ok_or_else(|| refusal("its state lacks this VM"))?;
+        let (last, owner) = self.jobs.notes.last_owner(&vm);
+        if last > epoch && owner != from {
+            return Ok(Standing::Replaced(last));
+        }
+        if last < epoch && vm.node == self.me {
+            self.learn(&vm, Standing::Replaced(epoch)).await?;
+        }
+        // An older state may have forgotten that this node took over.
+        if vm.node == from && (!self.has_disks(id).await? || self.jobs.notes.has_lost(&vm).await?) {
+            return Ok(Standing::Owner);
+        }
+        Err(refusal("its state has another owner of this VM; if that lasts, see waifuctl doctor"))
+    }
+
+    /// Whether this node has disks of the VM that are not those of a move.
+    async fn has_disks(&self, vm: VmId) -> Result<bool> {
+        Ok(self.jobs.passages.of(vm).is_none() && !self.jobs.pools.places(vm).await?.is_empty())
+    }
+
+    /// Whether this node has disks of the VM, or a move of it to complete.
+    async fn has_disks_or_move(&self, vm: VmId) -> Result<bool> {
+        Ok(self.jobs.passages.of(vm).is_some() || self.has_disks(vm).await?)
+    }
+
+    /// Looks after what is here of another node's VM. Returns whether there is more to come.
+    pub(crate) async fn keep(&self, id: VmId, record: Option<&Vm>) -> Result<bool> {
+        let jobs = &self.jobs;
+        if jobs.passages.of(id).is_some() {
+            return Ok(true);
+        }
+        if let Some(vm) = record {
+            self.step_down(vm).await?;
+        }
+        if record.is_some_and(|vm| vm.has_replica_on(self.me)) {
+            return self.publish_point(id).await.map(|()| true);
+        }
+        self.observations.publish_replica(id, None);
+        let Some(replica) = jobs.pools.replica(id).await? else { return Ok(false) };
+        let _turn = self.turn(id).await;
+        let has_more = jobs.pools.snapshots(id).await?.iter().any(|snapshot| snapshot.kind == SnapshotKind::Stranded)
+            || self.has_disks_or_move(id).await?;
+        let me = self.me;
+        let has_ended = jobs.consensus.read(move |view| {
+            let is_needed = view.vm(id)?.is_some_and(|vm| vm.node == me || vm.has_replica_on(me));
+            Ok(!is_needed && view.has_replica_ended(id, replica)?)
+        });
+        if !has_more && has_ended.await? {
+            jobs.sync_state().await?;
+            jobs.pools.remove_replica(id).await?;
+            tracing::info!(vm = %id, "deleted a replica");
+        }
+        Ok(false)
+    }
+
+    pub(crate) async fn publish_point(&self, vm: VmId) -> Result<()> {
+        let all = self.jobs.pools.snapshots(vm).await?;
+        self.observations.publish_replica(vm, Snapshot::newest_point(&all).map(|point| point.at));
+        Ok(())
+    }
+
+    /// Keeps other work on the VM away, and reconcile too, for which a failover may be recorded at any moment.
+    async fn turn(&self, vm: VmId) -> (Place, Place) {
+        let queue = self.jobs.queue(vm);
+        (queue.start(Work::Job).await, queue.start(Work::Change).await)
+    }
+
+    /// Destroys the guest of a VM that another node has taken over, and keeps its disks.
+    async fn step_down(&self, vm: &Vm) -> Result<()> {
+        let jobs = &self.jobs;
+        if !self.has_disks(vm.id).await? || !jobs.notes.has_lost(vm).await? {
+            return Ok(());
+        }
+        jobs.hypervisor.force_stop(vm.id).await?;
+        jobs.ownership.forget(vm.id);
+        let _turn = self.turn(vm.id).await;
+        // Reconcile may have started it again meanwhile, for the record before.
+        jobs.hypervisor.force_stop(vm.id).await?;
+        jobs.sync_state().await?;
+        jobs.notes.note_departure(vm.id).await?;
+        let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == self.me);
+        let saved = if replica.is_some() { jobs.strand_if_whole(vm).await? } else { None };
+        self.reconciler.release_address(vm.id, vm.ip).await?;
+        self.remove_guest(vm.id).await?;
+        match (replica, saved) {
+            (Some(replica), Some(saved)) => Ok(jobs.pools.step_back(vm.id, &saved, replica.id).await?),
+            (Some(_), None) => Ok(jobs.pools.depart_for_good(vm).await?),
+            (None, _) => Ok(jobs.pools.depart_by_takeover(vm).await?),
+        }
+    }
+
+    /// Runs the work of a stream that the VM's owner has opened for this replica. A failover ends it.
+    async fn for_owner(
+        &self,
+        from: NodeId,
+        (id, replica): (VmId, TaskId),
+        work: impl AsyncFnOnce(&Vm) -> Result<()>,
+    ) -> Result<()> {
+        let is_it = |vm: &Vm| {
+            vm.node == from && vm.moves.replica.iter().any(|known| (known.id, known.node) == (replica, self.me))
+        };
+        let vm = self.caught_up(id, is_it).await?.ok_or_else(|| refusal("its state lacks this replica"))?;
+        self.jobs.replicas.attend(id);
+        self.cleared_up(id, None).await?;
+        // The VM was deleted after a failover and undeleted: this node has set its lost writes aside meanwhile.
+        self.jobs.pools.take_back(id).await?;
+        self.step_down(&vm).await?;
+        let _turn = self.turn(id).await;
+        if self.has_disks_or_move(id).await? {
+            return Err(refusal(
+                "it still has disks of this VM; if that lasts, an older state was put back: waifuctl adopt",
+            ));
+        }
+        let interrupt = CancellationToken::new();
+        self.jobs.queue(id).state().interrupt = interrupt.clone();
+        tokio::select! {
+            biased;
+            () = interrupt.cancelled() => Err(refusal("a failover was asked for")),
+            () = self.parts_change(id, Some(&vm)) => Err(refusal("the replica has changed")),
+            done = work(&vm) => done,
+        }
+    }
+
+    pub(crate) async fn hand_in(&self, from: NodeId, of @ (id, _): (VmId, TaskId), wire: &mut Wire) -> Result<()> {
+        let work = async |_: &Vm| {
+            let all = self.jobs.pools.snapshots(id).await?;
+            let has_some = all.iter().any(|snapshot| snapshot.kind == SnapshotKind::Stranded && !snapshot.incomplete);
+            wire.answer(has_some).await?;
+            if has_some {
+                let line = std::mem::replace(&mut wire.0, Box::new(tokio::io::empty()));
+                let sent = self.jobs.pools.hand_in(id, &mut Sender::new(Wire(line), None, watch::channel(0).0)).await;
+                sent.inspect_err(
+                    |error| tracing::warn!(vm = %id, error = chain(error), "could not hand in snapshots"),
+                )?;
+            }
+            Ok(())
+        };
+        self.for_owner(from, of, work).await
+    }
+
+    pub(crate) async fn take_round(
+        &self,
+        from: NodeId,
+        of @ (id, replica): (VmId, TaskId),
+        images: BTreeMap<String, u64>,
+        wire: &mut Wire,
+    ) -> Result<()> {
+        let pools = &self.jobs.pools;
+        let work = async |vm: &Vm| {
+            pools.set_replica(id, replica).await?;
+            for point in pools.snapshots(id).await? {
+                if let SnapshotKind::Point { epoch, comparisons, claimed: Some(generation) } = point.kind
+                    && generation != vm.generation
+                {
+                    let kind = SnapshotKind::Point { epoch, comparisons, claimed: None };
+                    pools.describe(id, &Snapshot { kind, ..point }).await?;
+                }
+            }
+            self.fetch(vm.clone(), images).await?;
+            wire.answer(()).await?;
+            let taken = pools.take(id, wire).await;
+            self.publish_point(id).await?;
+            // After a broken link, the next round continues with what has arrived.
+            if !matches!(taken, Err(VolumeError::Link(_)))
+                && let Err(error) = pools.tidy_closed(id).await
+            {
+                tracing::warn!(vm = %id, error = chain(&error), "could not merge the files of a replica");
+                if matches!(taken, Err(VolumeError::LongChain(_))) {
+                    return Err(JobError::Merge(Box::new(error.into())));
+                }
+            }
+            Ok(taken?)
+        };
+        self.for_owner(from, of, work).await
+    }
+
+    /// The newest point of a replica on this node. With `claim`, rounds keep it while the VM has this generation.
+    pub async fn point(&self, vm: &Vm, claim: bool) -> Result<Option<Point>> {
+        let jobs = &self.jobs;
+        let _turn = match claim {
+            true => {
+                jobs.queue(vm.id).state().interrupt.cancel();
+                let turn = timeout(FREE_WITHIN, self.turn(vm.id)).await;
+                Some(turn.map_err(|_| refusal("the VM is moving here; cancel that, or wait for it"))?)
+            }
+            false => None,
+        };
+        if self.has_disks(vm.id).await? || jobs.passages.of(vm.id).is_some_and(|passage| !passage.is_incoming) {
+            return Err(refusal("this node has not become its replica yet; if that lasts, see waifuctl doctor"));
+        }
+        let all = jobs.pools.complete_snapshots(vm.id).await?;
+        let Some(point) = Snapshot::newest_point(&all) else { return Ok(None) };
+        if let (true, SnapshotKind::Point { epoch, comparisons, .. }) = (claim, point.kind) {
+            let kind = SnapshotKind::Point { epoch, comparisons, claimed: Some(vm.generation) };
+            jobs.pools.describe(vm.id, &Snapshot { kind, ..point.clone() }).await?;
+            jobs.ownership.set(vm.id, Standing::Owner);
+        }
+        Ok(Some(Point { snapshot: point.id, at: point.at, disks: point.disks.clone() }))
+    }
+}
