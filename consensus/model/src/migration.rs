@@ -158,7 +158,7 @@ pub struct Evacuation {
 
 /// Makes another node the owner of a VM whose disks are on Ceph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TakeOver {
+pub struct CephFailover {
     pub vm: VmId,
     pub to: NodeId,
     /// The highest one that Ceph knows of the VM. An older state has a lower one.
@@ -193,18 +193,11 @@ pub enum MigrationCommand {
     /// Uncordons it, and has them return.
     Restore(NodeId),
     /// Gives a VM a replica, changes it, or deletes it.
-    Replicate {
-        vm: VmId,
-        replica: Option<Replica>,
-        expect: Option<Generation>,
-    },
+    Replicate { vm: VmId, replica: Option<Replica>, expect: Option<Generation> },
     /// Makes the replica's node the owner. Only the record that the user has seen may be overruled.
-    FailOver {
-        vm: VmId,
-        point: Box<Point>,
-        expect: Generation,
-    },
-    TakeOver(TakeOver),
+    FailOver { vm: VmId, point: Box<Point>, expect: Generation },
+    #[serde(rename = "TakeOver")]
+    CephFailover(CephFailover),
 }
 
 impl MigrationCommand {
@@ -214,7 +207,7 @@ impl MigrationCommand {
             Self::Begin { vm, .. } | Self::Cancel(vm, _) | Self::Replicate { vm, .. } | Self::FailOver { vm, .. } => {
                 Some(*vm)
             }
-            Self::TakeOver(command) => Some(command.vm),
+            Self::CephFailover(command) => Some(command.vm),
             Self::Advance { .. } | Self::Stay(..) | Self::Evacuate(..) | Self::Restore(_) => None,
         }
     }
@@ -227,7 +220,7 @@ impl MigrationCommand {
             Self::Evacuate(..) => "evacuate_node",
             Self::Restore(_) => "restore_node",
             Self::Replicate { .. } => "replicate_vm",
-            Self::FailOver { .. } | Self::TakeOver(_) => "fail_over_vm",
+            Self::FailOver { .. } | Self::CephFailover(_) => "fail_over_vm",
         }
     }
 }

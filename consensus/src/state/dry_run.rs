@@ -31,7 +31,7 @@ impl View<'_> {
 
     /// A VM as it would be after a backup is restored, or why that is refused.
     pub fn try_restore_backup(&self, restore: &RestoreVm) -> Result<Result<Vm, Reject>, ReadError> {
-        answer(rules::backups::may_restore(*self, restore, self.log_time()?).map(|takeover| takeover.new))
+        answer(rules::backups::may_restore(*self, restore, self.log_time()?).map(|failover| failover.new))
     }
 
     /// Whether a VM could take over a domain now.
@@ -137,13 +137,13 @@ impl View<'_> {
     }
 
     /// `unasked` is the time if no person has asked for it.
-    pub fn try_take_over(
+    pub fn try_ceph_failover(
         &self,
         id: VmId,
         to: NodeId,
         unasked: Option<Timestamp>,
     ) -> Result<Result<(), Reject>, ReadError> {
-        answer(rules::takeovers::may_take_over(*self, id, to, unasked, None).map(drop))
+        answer(rules::failovers::may_fail_over(*self, id, to, unasked, None).map(drop))
     }
 
     pub fn try_replicate(&self, id: VmId, replica: Option<&Replica>) -> Result<Result<(), Reject>, ReadError> {

@@ -168,7 +168,7 @@ fn envelopes() -> Vec<Envelope> {
         crate::backups::one_of_each().into_iter().map(|(_, command)| command).collect(),
         crate::migrations::one_of_each(),
         crate::replicas::one_of_each(),
-        crate::takeovers::one_of_each(),
+        crate::failovers::one_of_each(),
         crate::hosts::one_of_each(),
     ]
     .concat();

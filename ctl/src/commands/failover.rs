@@ -109,7 +109,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     }
     let mut begun = Vec::new();
     for plan in lossy {
-        match take_over(context, plan, FailoverQuery { to: to.clone(), force, dry_run }).await {
+        match fail_over(context, plan, FailoverQuery { to: to.clone(), force, dry_run }).await {
             Ok(vm) => begun.push(vm),
             Err(failure) if failure.problem().is_some_and(|problem| problem.code == ProblemCode::NoQuorum) => {
                 return Err(lacks_quorum(&failure, plan));
@@ -153,7 +153,7 @@ async fn replicated_on(context: &Context, node: &NodeName) -> Result<Vec<VmWord>
     Ok(with.into_iter().map(|vm| VmWord::Name(vm.name)).collect())
 }
 
-async fn take_over(context: &Context, plan: &FailoverPlan, query: FailoverQuery) -> Result<Vm, Failure> {
+async fn fail_over(context: &Context, plan: &FailoverPlan, query: FailoverQuery) -> Result<Vm, Failure> {
     wait::job(context, context.client.fail_over(&plan.vm, query)).await?;
     Ok(context.value(context.client.vm(&plan.vm).await?))
 }

@@ -52,7 +52,7 @@ use waifud_vms::{
     backups,
     console::Consoles,
     jobs::Jobs,
-    moves::{Links, Migrator, Passages},
+    moves::{Links, Migrator, MoveNotes},
     notify::Outbox,
     reconcile::{
         DomainDefaults, Observations, Reconciler, Services, Settings, override_replay::OverrideReplay,
@@ -229,7 +229,7 @@ impl VmService {
             notes.clone(),
             self.tasks().clone(),
             layout.frozen(),
-            Passages::open(layout.passages()).map_err(unusable(layout.passages()))?,
+            MoveNotes::open(layout.moves()).map_err(unusable(layout.moves()))?,
         ));
         let intent = ReplicaIntent::new(me, consensus.clone(), config.network.mtu, overrides.clone());
         let services = Services {

@@ -26,7 +26,7 @@ use waifud_hypervisor::{
     libvirt::{Libvirt, LibvirtConfig},
 };
 use waifud_model::{ids::VmId, name::VmName};
-use waifud_vms::moves::Passages;
+use waifud_vms::moves::MoveNotes;
 
 /// A guest that was still booting may have missed the shutdown request, so it is repeated after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
@@ -74,9 +74,9 @@ pub(crate) async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGu
         ..LibvirtConfig::system(identity.subject().cluster)
     })?;
     // A guest that has arrived from another node must not be resumed before the cluster has recorded that.
-    let passages = Passages::open(layout.passages()).map_err(StopGuestsError::Moves)?;
+    let moves = MoveNotes::open(layout.moves()).map_err(StopGuestsError::Moves)?;
     for vm in running(&hypervisor).await? {
-        if passages.of(vm).is_some_and(|passage| passage.is_incoming) {
+        if moves.of(vm).is_some_and(|note| note.is_incoming) {
             hypervisor.force_stop(vm).await?;
         }
     }

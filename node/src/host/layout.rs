@@ -103,7 +103,7 @@ impl Layout {
     }
 
     /// A file for each VM that is moving to this node or away.
-    pub(crate) fn passages(&self) -> PathBuf {
+    pub(crate) fn moves(&self) -> PathBuf {
         self.data().join("migrations")
     }
 

@@ -130,18 +130,18 @@ pub(crate) async fn run(
         conflict(ProblemCode::InUse, detail, format!("waifuctl migrate {name} --to {to} --restart"))
     };
     if vm.moves.replica.is_none() {
-        let sighting = failover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
+        let ceph = failover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
         // A drill is a move, in which the owner completes what it has begun.
         if query.force || !owner_answers {
-            failover::check_whole(vm, &sighting)?;
+            failover::check_whole(vm, &ceph)?;
         }
         failover::check_fence(app, &vm.spec, FenceRights::Block).await?;
-        let plan = FailoverPlan { still_runs: !sighting.watchers.is_empty(), ..plan(None) };
+        let plan = FailoverPlan { still_runs: !ceph.watchers.is_empty(), ..plan(None) };
         return match (query.dry_run, query.force) {
             (true, _) => Ok(Done::unchanged(&app.consensus, plan)),
             (false, false) if owner_answers => Err(move_instead()),
-            (false, false) if plan.still_runs => Err(failover::still_runs(vm, &sighting).into()),
-            (false, _) => Ok(failover::record(app, author, vm, &sighting, FailoverPolicy::Manual).await?.map(|_| plan)),
+            (false, false) if plan.still_runs => Err(failover::still_runs(vm, &ceph).into()),
+            (false, _) => Ok(failover::record(app, author, vm, &ceph, FailoverPolicy::Manual).await?.map(|_| plan)),
         };
     }
     let point = app.storage.replica_point(vm, false).await.map_err(failure_of(vm))?;

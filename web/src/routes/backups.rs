@@ -53,7 +53,7 @@ pub(super) async fn list(
     responses((status = 200, body = Vec<BackupStatus>)))]
 pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Result<Response, Failure> {
     let mut all = view::backup_status::all(&app, &caller.scope).await?;
-    view::backup_status::doubt_unreached(&app, &mut all).await?;
+    view::backup_status::mark_unreached(&app, &mut all).await?;
     Ok(Json(all).into_response())
 }
 

@@ -10,7 +10,7 @@ use crate::{
         candidates::{self, Need},
         planned::Planned,
     },
-    ports::{Observed, Sighting},
+    ports::{CephStatus, Observed},
     propose::vm_of,
     view,
 };
@@ -26,7 +26,7 @@ use waifud_model::{
     failover::{FailoverPolicy, FenceRights, NODES_MIN},
     ids::NodeId,
     level,
-    migration::{MigrationCommand, TakeOver},
+    migration::{CephFailover, MigrationCommand},
     name::NodeName,
     placement::{self, Decision},
     scope::Scope,
@@ -68,10 +68,11 @@ pub async fn choose(
 }
 
 /// Fails unless this node could take the VM over.
-pub async fn check(control: &Control, scope: &Scope, vm: &Vm, by: FailoverPolicy) -> Result<Sighting, ControlError> {
+pub async fn check(control: &Control, scope: &Scope, vm: &Vm, by: FailoverPolicy) -> Result<CephStatus, ControlError> {
     let (id, me, unasked) = (vm.id, control.node, (!by.is_manual()).then(|| control.clock.now()));
-    propose::dry_run(&control.consensus, scope, level::THIRD, move |view| view.try_take_over(id, me, unasked)).await?;
-    control.storage.sight(vm).await.map_err(failure_of(vm))
+    propose::dry_run(&control.consensus, scope, level::THIRD, move |view| view.try_ceph_failover(id, me, unasked))
+        .await?;
+    control.storage.ceph_status(vm).await.map_err(failure_of(vm))
 }
 
 /// Fails if Ceph denies this node a right that a failover of the VM needs.
@@ -81,8 +82,8 @@ pub async fn check_fence(control: &Control, spec: &VmSpec, rights: FenceRights) 
 }
 
 /// Fails unless Ceph has all disks of the VM.
-pub fn check_whole(Vm { name, .. }: &Vm, sighting: &Sighting) -> Result<(), ControlError> {
-    if !sighting.is_whole {
+pub fn check_whole(Vm { name, .. }: &Vm, ceph: &CephStatus) -> Result<(), ControlError> {
+    if !ceph.is_whole {
         return Err(ControlError::Conflict {
             code: ProblemCode::Invalid,
             detail: format!(
@@ -94,7 +95,7 @@ pub fn check_whole(Vm { name, .. }: &Vm, sighting: &Sighting) -> Result<(), Cont
     Ok(())
 }
 
-pub fn still_runs(Vm { name, .. }: &Vm, Sighting { watchers, .. }: &Sighting) -> ControlError {
+pub fn still_runs(Vm { name, .. }: &Vm, CephStatus { watchers, .. }: &CephStatus) -> ControlError {
     let host = watchers.first().and_then(|address| address.rsplit_once(':')).map_or("its node", |(host, _)| host);
     ControlError::Conflict {
         code: ProblemCode::InUse,
@@ -109,18 +110,18 @@ pub async fn record(
     control: &Control,
     author: &Author,
     vm: &Vm,
-    sighting: &Sighting,
+    ceph: &CephStatus,
     by: FailoverPolicy,
 ) -> Result<Done<Vm>, ControlError> {
-    let command = TakeOver { vm: vm.id, to: control.node, epoch: sighting.epoch, by, expect: vm.generation };
+    let command = CephFailover { vm: vm.id, to: control.node, epoch: ceph.epoch, by, expect: vm.generation };
     propose::expect(
-        author.propose(&control.consensus, Command::Migration(MigrationCommand::TakeOver(command))).await?,
+        author.propose(&control.consensus, Command::Migration(MigrationCommand::CephFailover(command))).await?,
         vm_of,
     )
 }
 
 /// The VMs that should fail over, each with the time for which its node has been silent. That counts from `watched_since`.
-async fn stranded(control: &Control, silences: &Silences) -> Result<Vec<(Vm, Duration)>, ControlError> {
+async fn due_vms(control: &Control, silences: &Silences) -> Result<Vec<(Vm, Duration)>, ControlError> {
     let silences = silences.clone();
     let read = control.consensus.read(move |view| {
         let mut found = Vec::new();
@@ -165,18 +166,18 @@ impl Silences {
 }
 
 /// What Ceph says if this node is to take the VM over now; none if that is for another node.
-async fn judge(control: &Control, vm: &Vm) -> Result<Option<Sighting>, ControlError> {
+async fn judge(control: &Control, vm: &Vm) -> Result<Option<CephStatus>, ControlError> {
     match choose(control, vm, None, &Planned::default()).await {
         Ok(decision) if decision.node == control.node => {}
         Err(error) if control.consensus.status().borrow().role == Role::Leader => return Err(error),
         _ => return Ok(None),
     }
-    let sighting = check(control, &Scope::default(), vm, FailoverPolicy::Automatic).await?;
-    check_whole(vm, &sighting)?;
-    if !sighting.watchers.is_empty() {
-        return Err(still_runs(vm, &sighting));
+    let ceph = check(control, &Scope::default(), vm, FailoverPolicy::Automatic).await?;
+    check_whole(vm, &ceph)?;
+    if !ceph.watchers.is_empty() {
+        return Err(still_runs(vm, &ceph));
     }
-    if sighting.epoch > vm.moves.epoch {
+    if ceph.epoch > vm.moves.epoch {
         return Err(ControlError::Conflict {
             code: ProblemCode::Invalid,
             detail: "Ceph knows of a failover that the cluster's state lacks, so its record may be outdated".to_owned(),
@@ -184,7 +185,7 @@ async fn judge(control: &Control, vm: &Vm) -> Result<Option<Sighting>, ControlEr
         });
     }
     check_fence(control, &vm.spec, FenceRights::Block).await?;
-    Ok(Some(sighting))
+    Ok(Some(ceph))
 }
 
 /// Runs until it is dropped.
@@ -204,13 +205,13 @@ pub async fn maintain(control: Control) {
         if inputs == found_none {
             return Ok(Next::Interval);
         }
-        let due = stranded(&control, &silences).await?;
+        let due = due_vms(&control, &silences).await?;
         found_none = inputs.filter(|_| due.is_empty());
         lock(&control.stuck_failovers).retain(|id, _| due.iter().any(|(vm, _)| vm.id == *id));
         for (vm, _) in &due {
             let taken = async {
-                let Some(sighting) = judge(&control, vm).await? else { return Ok(()) };
-                record(&control, &Author::node(&control), vm, &sighting, FailoverPolicy::Automatic).await?;
+                let Some(ceph) = judge(&control, vm).await? else { return Ok(()) };
+                record(&control, &Author::node(&control), vm, &ceph, FailoverPolicy::Automatic).await?;
                 tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
                 Ok::<_, ControlError>(())
             };
@@ -232,7 +233,7 @@ pub async fn maintain(control: Control) {
 /// The doctor's findings: VMs of lost nodes that do not fail over, and whether those of this node could.
 pub async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Finding>, ControlError> {
     let mut found = Vec::new();
-    for (vm, _) in stranded(control, &Silences::new(control, Timestamp::default())).await? {
+    for (vm, _) in due_vms(control, &Silences::new(control, Timestamp::default())).await? {
         // Asking Ceph again could take longer than the doctor waits for this node.
         let Some(problem) = lock(&control.stuck_failovers).get(&vm.id).cloned() else { continue };
         let seen = format!("the node of {} is silent, but it does not fail over: {}", vm.name, problem.detail);

@@ -20,7 +20,7 @@ pub trait Downloads: Send + Sync + fmt::Debug {
     /// Downloads a small text, such as a file of checksums. `None` if it still has the `known` validator.
     async fn text(&self, url: &str, known: Option<&Validator>) -> Result<Option<(RemoteHead, String)>, ImportError>;
 
-    /// Copies the bytes that `node` has downloaded of a file so far. A failure only makes a takeover slower.
+    /// Copies the bytes that `node` has downloaded of a file so far. A failure only makes it slower to continue that download.
     async fn mirror(&self, _node: NodeId, _file: &RemoteFile) {}
 
     /// Deletes the bytes that this node has of an incomplete download.

@@ -32,7 +32,7 @@ pub use notifier::{Notice, Notifier};
 pub use observer::{KnownLevel, NodeSeen, Observed, Observer};
 use std::{fmt, net::SocketAddr};
 pub use storage::{
-    DiskBlock, DiskBlocks, Exported, OwnSnapshot, PoolReadings, Requested, Sighting, Storage, StorageError, Survey,
+    CephStatus, DiskBlock, DiskBlocks, Exported, OwnSnapshot, PoolReadings, Requested, Storage, StorageError, Survey,
 };
 use waifud_api::{
     disk::HostDisk,

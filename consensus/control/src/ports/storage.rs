@@ -127,8 +127,8 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 
     /// What Ceph says about the disks of another node's VM.
-    async fn sight(&self, _vm: &Vm) -> Result<Sighting, StorageError> {
-        Ok(Sighting::default())
+    async fn ceph_status(&self, _vm: &Vm) -> Result<CephStatus, StorageError> {
+        Ok(CephStatus::default())
     }
 
     /// Which of these rights Ceph denies this node in a pool of the VM, and the remedy.
@@ -177,8 +177,8 @@ pub struct Survey {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Sighting {
-    /// See [`TakeOver::epoch`](waifud_model::migration::TakeOver::epoch).
+pub struct CephStatus {
+    /// See [`CephFailover::epoch`](waifud_model::migration::CephFailover::epoch).
     pub epoch: u32,
     /// The addresses of the clients that have the disks open.
     pub watchers: Vec<String>,

@@ -99,7 +99,7 @@ async fn work_on(
         None => None,
     };
     guard.has_ended = true;
-    if done.is_some() || was_taken_over(control, claim).await? {
+    if done.is_some() || was_replaced(control, claim).await? {
         return Ok(done);
     }
     task.cancel();
@@ -175,7 +175,7 @@ pub(super) async fn release(control: &Control, id: TaskId) -> Result<(), Control
 }
 
 /// True if a claim that has ended was neither cancelled nor deleted with its template.
-async fn was_taken_over(control: &Control, claim: &Claim) -> Result<bool, ControlError> {
+async fn was_replaced(control: &Control, claim: &Claim) -> Result<bool, ControlError> {
     let (id, name) = (claim.id, claim.job.template.clone());
     let read = control.consensus.read(move |view| {
         Ok(!view.was_cancelled(id)? && (view.claim(&name)?.is_some() || view.newest_version(&name)?.is_some()))

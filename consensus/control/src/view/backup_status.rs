@@ -155,7 +155,7 @@ pub async fn own(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
 }
 
 /// The records may vouch for a backup whose repository is gone. A witness does not try the targets.
-pub async fn doubt_unreached(control: &Control, all: &mut [BackupStatus]) -> Result<(), ControlError> {
+pub async fn mark_unreached(control: &Control, all: &mut [BackupStatus]) -> Result<(), ControlError> {
     let targets = control.consensus.read(|view| view.backup_targets()).await?;
     let reached = futures::future::join_all(targets.iter().map(|target| control.backups.reach(target))).await;
     for (target, _) in targets.iter().zip(reached).filter(|(_, reached)| matches!(reached, Some(Err(_)))) {

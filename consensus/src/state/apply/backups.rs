@@ -199,7 +199,7 @@ fn release(work: &mut Work<'_>, name: &TargetName, problem: Option<&str>) -> Res
 
 fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
-    let rules::Takeover { mut new, old } = rules::may_restore(work.view, request, work.now)?;
+    let rules::Restoration { mut new, old } = rules::may_restore(work.view, request, work.now)?;
     if let Some(Edit { before, mut after }) = old {
         after.power_at = power::power_time(work, &before, None);
         super::migrations::undo(work, &mut after, "a backup was restored in its place")?;

@@ -7,7 +7,7 @@ use super::{
         rules::{self, migrations as rule},
         stop::Stop,
     },
-    Work, nodes, replicas, takeovers,
+    Work, failovers, nodes, replicas,
     vms::subject,
 };
 use waifud_model::{
@@ -65,7 +65,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<R
         }
         MigrationCommand::Replicate { vm, replica, expect } => replicas::set(work, *vm, replica.as_ref(), *expect)?,
         MigrationCommand::FailOver { vm, point, expect } => replicas::fail_over(work, *vm, point, *expect)?,
-        MigrationCommand::TakeOver(command) => takeovers::take_over(work, command)?,
+        MigrationCommand::CephFailover(command) => failovers::fail_over(work, command)?,
         MigrationCommand::Evacuate(node, evacuation) => return set_evacuation(work, *node, Some(*evacuation)),
         MigrationCommand::Restore(node) => return set_evacuation(work, *node, None),
     };

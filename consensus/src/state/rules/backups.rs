@@ -81,7 +81,7 @@ pub(in crate::state) fn may_expire(view: View<'_>, id: Sha256) -> Result<(Backup
 
 /// A restored VM, and the one that it replaces.
 #[derive(Debug)]
-pub(in crate::state) struct Takeover {
+pub(in crate::state) struct Restoration {
     pub(in crate::state) new: Vm,
     pub(in crate::state) old: Option<vms::Edit>,
 }
@@ -94,8 +94,10 @@ pub(in crate::state) fn may_restore(
     view: View<'_>,
     RestoreVm { backup, create, replaces }: &RestoreVm,
     now: Timestamp,
-) -> Result<Takeover, RuleError> {
-    let Some(replaces) = replaces else { return Ok(Takeover { new: vms::may_create(view, create, now)?, old: None }) };
+) -> Result<Restoration, RuleError> {
+    let Some(replaces) = replaces else {
+        return Ok(Restoration { new: vms::may_create(view, create, now)?, old: None });
+    };
     let before = vms::find_changeable(view, replaces.vm, None)?;
     if before.name != create.name {
         return Ok(bad("name", format!("the VM to replace is now called {}", before.name))?);
@@ -147,7 +149,7 @@ pub(in crate::state) fn may_restore(
         after.history.identity = Some(Identity { id, mac: after.mac });
     }
     vms::unshare_guest(view, &mut new, Some(before.id))?;
-    Ok(Takeover { new, old: Some(vms::Edit { before, after }) })
+    Ok(Restoration { new, old: Some(vms::Edit { before, after }) })
 }
 
 /// The next free address of a node's subnet, if there is one.

@@ -181,6 +181,6 @@ pub(in crate::state) fn vms_removed_with(view: View<'_>, id: NodeId, force: bool
         return Err(Reject::NodeHasVms { node: id, count }.into());
     }
     super::replicas::none_among(view, &vms)?;
-    super::takeovers::none_among(view, &vms)?;
+    super::failovers::none_among(view, &vms)?;
     Ok(vms)
 }

@@ -65,7 +65,7 @@ pub(super) fn fits_on(
     if let Some(Misfit { field, why }) = view.host_misfit(node, Some(id), before, spec)? {
         return Ok(bad(field, format!("{} {why}", node.name))?);
     }
-    super::takeovers::may_ask(view, id, spec)?;
+    super::failovers::may_ask(view, id, spec)?;
     has_capacity(view, node, spec, desired, before)
 }
 

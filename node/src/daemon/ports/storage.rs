@@ -15,7 +15,7 @@ use waifud_api::{
 };
 use waifud_common::causes::chain;
 use waifud_control::ports::{
-    DiskBlock, DiskBlocks, Exported, OwnSnapshot, Requested, Sighting, Storage, StorageError, Survey, Upload,
+    CephStatus, DiskBlock, DiskBlocks, Exported, OwnSnapshot, Requested, Storage, StorageError, Survey, Upload,
 };
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -115,7 +115,7 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
 
 fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, note, incomplete, .. }: Snapshot) -> OwnSnapshot {
     let (kind, expires_at) = match kind {
-        SnapshotKind::Manual | SnapshotKind::Stranded => ("manual", None),
+        SnapshotKind::Manual | SnapshotKind::LostWrites => ("manual", None),
         SnapshotKind::Scheduled => ("scheduled", None),
         SnapshotKind::Safety { .. } => ("safety", Some(at.plus(SAFETY_KEPT_FOR).into())),
         SnapshotKind::Temporary | SnapshotKind::Point { .. } | SnapshotKind::Checkpoint { .. } => ("temporary", None),
@@ -327,9 +327,10 @@ impl Storage for NodeStorage {
         self.migrator().await?.point(vm, claim).await.map_err(|error| StorageError::NotNow(chain(&error)))
     }
 
-    async fn sight(&self, vm: &Vm) -> Result<Sighting, StorageError> {
-        let found = self.jobs().await?.pools.sight(vm).await.map_err(|error| StorageError::NotNow(chain(&error)))?;
-        Ok(Sighting { epoch: found.epoch, watchers: found.watchers, is_whole: found.is_whole })
+    async fn ceph_status(&self, vm: &Vm) -> Result<CephStatus, StorageError> {
+        let found =
+            self.jobs().await?.pools.ceph_status(vm).await.map_err(|error| StorageError::NotNow(chain(&error)))?;
+        Ok(CephStatus { epoch: found.epoch, watchers: found.watchers, is_whole: found.is_whole })
     }
 
     async fn missing_right(&self, spec: &VmSpec, rights: FenceRights) -> Option<(String, String)> {

@@ -121,7 +121,7 @@ impl UnusedDisks {
         });
         let mut owned: Vec<(DiskFile, Owner)> = owned.await?;
         // What a move still has to complete or remove is not for users to attach or delete.
-        owned.retain(|(disk, owner)| matches!(owner, Owner::Here(_)) || jobs.passages.of(disk.vm).is_none());
+        owned.retain(|(disk, owner)| matches!(owner, Owner::Here(_)) || jobs.moves.of(disk.vm).is_none());
         // Nor is what a failover has given to another node, which has not renamed it yet.
         owned.retain(|(disk, owner)| !(matches!(owner, Owner::Replaced(_)) && jobs.pools.is_shared(&disk.pool)));
         Ok(owned)

@@ -62,7 +62,7 @@ impl Layout {
             let tree = self.tree(version);
             mark_verified(image, &tree).map_err(ImageError::io("mark", tree))?;
         } else {
-            self.doubt(version)?;
+            self.suspect_damage(version)?;
             lock(&self.damaged).insert(version, (health, now));
         }
         Ok(health)
@@ -92,12 +92,12 @@ impl Layout {
         if matches!(is_whole(version, &image, &self.tree(version)), Ok(true)) {
             return Ok(true);
         }
-        self.doubt(version)?;
+        self.suspect_damage(version)?;
         Ok(false)
     }
 
     /// Has the version read again before it is used.
-    pub(super) fn doubt(&self, version: Blake3) -> Result<(), ImageError> {
+    pub(super) fn suspect_damage(&self, version: Blake3) -> Result<(), ImageError> {
         let tree = self.tree(version);
         let marked = File::open(&tree).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH));
         match marked {
@@ -145,7 +145,7 @@ impl Drop for Aside<'_> {
                 tracing::warn!(from = %from.display(), to = %to.display(), %error, "could not rename a damaged image back");
             }
         }
-        if let Err(error) = self.layout.doubt(self.version) {
+        if let Err(error) = self.layout.suspect_damage(self.version) {
             tracing::warn!(version = %self.version, %error, "could not mark a damaged image");
         }
     }

@@ -69,7 +69,7 @@ async fn answer(
         Ok(part) => Ok((Answer::Part(part.len() as u64), part)),
         Err(error) => {
             tracing::error!(%version, start, end, %error, "an image on this node's disk is damaged");
-            if let Err(error) = layout.doubt(version) {
+            if let Err(error) = layout.suspect_damage(version) {
                 tracing::warn!(%version, %error, "a damaged image could not be marked");
             }
             Ok((Answer::Unreadable, Vec::new()))

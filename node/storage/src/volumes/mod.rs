@@ -43,10 +43,10 @@ pub use export::Export;
 pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
-    Cargo, Claimant, Departure, DiskFile, DiskImportError, DomainNote, Hold, IncomingBlock, IncomingDisk, Leftover,
-    Members, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk, UnusedDisk,
+    CephStatus, Claimant, Departure, DiskFile, DiskImportError, DomainNote, Hold, IncomingBlock, IncomingDisk,
+    Leftover, Members, Move, Payload, PoolSettings, PoolStatus, Pools, PreparedSnapshot, SnapshotDisk, UnusedDisk,
 };
-pub use rbd::{CephAccess, Danger, Remote, Tenure, ceph_path, is_on_ceph};
+pub use rbd::{CephAccess, Danger, ImageOwnership, Remote, ceph_path, is_on_ceph};
 pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 pub use sync::SLICES;

@@ -12,7 +12,7 @@ mod simulation;
 mod watchers;
 
 pub use client::{CephAccess, Remote, is_on_ceph};
-pub use fence::Tenure;
+pub use fence::ImageOwnership;
 pub use names::ceph_path;
 pub use watchers::Danger;
 

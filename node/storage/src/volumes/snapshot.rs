@@ -61,7 +61,8 @@ pub enum SnapshotKind {
         claimed: Option<Generation>,
     },
     /// This node had the VM until a failover, and has not handed this snapshot in yet.
-    Stranded,
+    #[serde(rename = "stranded")]
+    LostWrites,
     /// The moment of a backup. The next one in that target reads only what has changed since. Users do not see it.
     Checkpoint {
         /// The digest of the target's name.

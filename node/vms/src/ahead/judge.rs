@@ -12,7 +12,7 @@ use waifud_model::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Comparison {
     /// The state follows from the note.
     Known,
     /// It does not, but the node has nothing that the state lacks.
@@ -24,7 +24,7 @@ pub(super) enum Standing {
     Left,
 }
 
-impl Standing {
+impl Comparison {
     pub(super) const fn lead(self) -> Option<Lead> {
         match self {
             Self::Known | Self::Settled | Self::Left => None,
@@ -39,16 +39,16 @@ pub(super) fn events(view: &View<'_>, vm: VmId, query: EventQuery) -> Result<Vec
 }
 
 impl Notes {
-    pub(super) fn judge(&self, view: &View<'_>, note: &Note, record: Option<&Vm>) -> Result<Standing, ReadError> {
+    pub(super) fn judge(&self, view: &View<'_>, note: &Note, record: Option<&Vm>) -> Result<Comparison, ReadError> {
         let was = &note.vm;
         match record {
-            _ if note.has_left && record.is_none_or(|record| record.node != self.me) => return Ok(Standing::Settled),
+            _ if note.has_left && record.is_none_or(|record| record.node != self.me) => return Ok(Comparison::Settled),
             Some(record) if record.node != self.me && (was.node != self.me || was.phase == Phase::Deleting) => {
-                return Ok(Standing::Settled);
+                return Ok(Comparison::Settled);
             }
-            Some(_) if note.is_confirmed.load(Ordering::Relaxed) => return Ok(Standing::Known),
-            None if was.phase == Phase::Deleting => return Ok(Standing::Settled),
-            None if note.cluster != self.cluster => return Ok(Standing::Ahead(Lead::OtherCluster)),
+            Some(_) if note.is_confirmed.load(Ordering::Relaxed) => return Ok(Comparison::Known),
+            None if was.phase == Phase::Deleting => return Ok(Comparison::Settled),
+            None if note.cluster != self.cluster => return Ok(Comparison::Ahead(Lead::OtherCluster)),
             _ => {}
         }
         let mut later = events(view, was.id, EventQuery::first(u32::MAX))?;
@@ -59,32 +59,32 @@ impl Notes {
         let has = |commands: &[&str]| later.iter().any(|event| commands.contains(&event.command.as_str()));
         let Some(record) = record else {
             let is_deleted = has(&["delete_vm", "confirm_vm_gone"]);
-            return Ok(if is_deleted { Standing::Settled } else { Standing::Ahead(Lead::Disks) });
+            return Ok(if is_deleted { Comparison::Settled } else { Comparison::Ahead(Lead::Disks) });
         };
         let may_be_dropped = note.event.is_none() || view.events_forgotten()?.is_some_and(|edge| edge.index > index);
         if is_known || (may_be_dropped && record.generation >= was.generation && view.ahead(was.id)?.is_none()) {
             note.is_confirmed.store(true, Ordering::Relaxed);
-            return Ok(Standing::Known);
+            return Ok(Comparison::Known);
         }
         if note.has_left || record.node != self.me {
             let has_moved = later.iter().flat_map(|event| &event.changes).any(|change| change.field == "node");
             return Ok(match has_moved || has(&["adopt_vm", "delete_vm"]) {
-                true => Standing::Settled,
-                false if note.has_left => Standing::Left,
-                false => Standing::Ahead(Lead::Disks),
+                true => Comparison::Settled,
+                false if note.has_left => Comparison::Left,
+                false => Comparison::Ahead(Lead::Disks),
             });
         }
         if has(&["adopt_vm", "create_vm"]) {
-            return Ok(Standing::Settled);
+            return Ok(Comparison::Settled);
         }
         if record.phase == Phase::Deleting && was.phase == Phase::Live && !has(&["delete_vm"]) {
-            return Ok(Standing::Undeleted);
+            return Ok(Comparison::Undeleted);
         }
         // Both histories may have given the same name to different disks.
         let mut changes = later.iter().flat_map(|event| &event.changes);
         let has_new_disks = changes.any(|change| change.field == "disk_life" || change.field.starts_with("disks."));
         if has_new_disks || DiskSet::of(record) != DiskSet::of(was) || !record.has_guest_of(was) {
-            return Ok(Standing::Ahead(Lead::Disks));
+            return Ok(Comparison::Ahead(Lead::Disks));
         }
         let overtaken = record.clone().with_counters_of(was);
         let is_ahead = if view.level()? >= level::THIRD {
@@ -92,6 +92,6 @@ impl Notes {
         } else {
             overtaken.desired != record.desired
         };
-        Ok(if is_ahead { Standing::Ahead(Lead::Counters) } else { Standing::Settled })
+        Ok(if is_ahead { Comparison::Ahead(Lead::Counters) } else { Comparison::Settled })
     }
 }

@@ -10,7 +10,7 @@ mod rules;
 
 pub use report::NotesProbe;
 
-use judge::Standing;
+use judge::Comparison;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -104,10 +104,10 @@ impl Notes {
         }
         let Some(note) = self.of(record.id) else { return Ok(Some(record)) };
         Ok(match self.judge(view, &note, Some(&record))? {
-            Standing::Known | Standing::Settled | Standing::Ahead(Lead::OtherCluster) => Some(record),
-            Standing::Ahead(Lead::Counters) => Some(record.with_counters_of(&note.vm)),
-            Standing::Ahead(Lead::Disks) => Some(view.as_on_node(record.with_counters_of(&note.vm), &note.vm)?),
-            Standing::Undeleted | Standing::Left => None,
+            Comparison::Known | Comparison::Settled | Comparison::Ahead(Lead::OtherCluster) => Some(record),
+            Comparison::Ahead(Lead::Counters) => Some(record.with_counters_of(&note.vm)),
+            Comparison::Ahead(Lead::Disks) => Some(view.as_on_node(record.with_counters_of(&note.vm), &note.vm)?),
+            Comparison::Undeleted | Comparison::Left => None,
         })
     }
 
@@ -131,10 +131,10 @@ impl Notes {
             let Some(record) = view.vm(id)?.filter(|record| is_current && record.node != this.me) else {
                 return Ok(false);
             };
-            let standing = this.of(id).map(|note| this.judge(view, &note, Some(&record))).transpose()?;
+            let comparison = this.of(id).map(|note| this.judge(view, &note, Some(&record))).transpose()?;
             let is_coming = record.moves.current.as_ref().is_some_and(|current| current.to == this.me);
             let is_replaced = record.moves.epoch > this.of(id).map_or(u32::MAX, |note| note.vm.moves.epoch);
-            Ok(standing.and_then(Standing::lead).is_none()
+            Ok(comparison.and_then(Comparison::lead).is_none()
                 && !is_coming
                 && (is_replaced || record.has_replica_on(this.me)))
         });
@@ -146,9 +146,9 @@ impl Notes {
         let is_due = match self.of(record.id) {
             None => true,
             Some(note) => match self.judge(view, &note, Some(record))? {
-                Standing::Known => (note.vm.generation, note.vm.phase) != (record.generation, record.phase),
-                Standing::Settled => is_current,
-                Standing::Ahead(_) | Standing::Undeleted | Standing::Left => false,
+                Comparison::Known => (note.vm.generation, note.vm.phase) != (record.generation, record.phase),
+                Comparison::Settled => is_current,
+                Comparison::Ahead(_) | Comparison::Undeleted | Comparison::Left => false,
             },
         };
         is_due.then(|| self.note(view, record)).transpose()

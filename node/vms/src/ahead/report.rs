@@ -1,6 +1,6 @@
 //! Reports to the cluster and to the doctor where this node is ahead, and removes the notes of VMs that have nothing here.
 
-use super::{Note, Notes, Standing};
+use super::{Comparison, Note, Notes};
 use crate::jobs::Jobs;
 use std::{collections::BTreeSet, error::Error, fs, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -105,8 +105,8 @@ impl Notes {
     fn left(&self, view: &View<'_>) -> Result<Vec<String>, ReadError> {
         let mut names = Vec::new();
         for record in view.vms_on(self.me)? {
-            let standing = self.of(record.id).map(|note| self.judge(view, &note, Some(&record))).transpose()?;
-            names.extend((standing == Some(Standing::Left)).then(|| record.name.to_string()));
+            let comparison = self.of(record.id).map(|note| self.judge(view, &note, Some(&record))).transpose()?;
+            names.extend((comparison == Some(Comparison::Left)).then(|| record.name.to_string()));
         }
         Ok(names)
     }

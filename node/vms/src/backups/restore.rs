@@ -55,7 +55,7 @@ impl Backups {
             self.write_disks(task, backup, vm).await?;
             // The guest keeps the traits of its former domain. That domain may exist again, and must not be taken over.
             if vm.spec.hardware.imported.is_some() {
-                self.node.jobs.pools.set_domain_note(vm.id, DomainNote::TakenOver, String::new()).await?;
+                self.node.jobs.pools.set_domain_note(vm.id, DomainNote::Imported, String::new()).await?;
             }
             self.note(vm.id, false).await
         };

@@ -57,8 +57,7 @@ impl Jobs {
             self.report(vm.id, event.to_owned());
         }
         let found = self.pools.danger(vm.id, &self.hypervisor.open_files(vm.id).await?).await?;
-        let is_busy =
-            self.passages.of(vm.id).is_some() || self.tasks.is_running(|task| task.object == Object::Vm(vm.id));
+        let is_busy = self.moves.of(vm.id).is_some() || self.tasks.is_running(|task| task.object == Object::Vm(vm.id));
         let queue = self.queue(vm.id);
         let mut state = queue.state();
         if matches!(found, Some((_, Danger::SecondClient(_)))) && (is_busy || state.has(Work::Job)) {

@@ -20,7 +20,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     vm::{Phase, Vm},
 };
-use waifud_storage::volumes::{CephAccess, Tenure, VolumeError, is_on_ceph};
+use waifud_storage::volumes::{CephAccess, ImageOwnership, VolumeError, is_on_ceph};
 use waifud_tasks::{Next, Periodic};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -44,23 +44,23 @@ async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[
 impl Jobs {
     /// Takes the VM's disks on Ceph if a failover has given them to this node, and destroys a guest that has lost them.
     pub(crate) async fn hold_shared(&self, vm: &Vm) -> Result<Option<Obstacle>> {
-        let (id, name, tenure) = (vm.id, &vm.name, self.pools.tenure(vm).await?);
-        if matches!(tenure, Some(Tenure::Lost | Tenure::Takeable)) {
+        let (id, name, image_ownership) = (vm.id, &vm.name, self.pools.image_ownership(vm).await?);
+        if matches!(image_ownership, Some(ImageOwnership::Lost | ImageOwnership::Takeable)) {
             self.hypervisor.force_stop(id).await?;
         }
-        if tenure == Some(Tenure::Takeable) && self.pools.has_former_disks(vm).await? {
-            self.pools.depart_by_takeover(vm).await?;
+        if image_ownership == Some(ImageOwnership::Takeable) && self.pools.has_former_disks(vm).await? {
+            self.pools.depart_by_failover(vm).await?;
         }
         let remedy =
             format!("If this lasts, see waifuctl doctor; to start it anyway: waifuctl failover {name} --force");
-        match tenure {
-            Some(Tenure::Lost) => {
+        match image_ownership {
+            Some(ImageOwnership::Lost) => {
                 let why =
                     format!("another node has taken its disks on Ceph over, which this node's state lacks. {remedy}");
                 return Ok(Some(Obstacle::Unavailable(why)));
             }
             _ if vm.moves.current.is_some() => return Ok(None),
-            Some(Tenure::Lent) => {
+            Some(ImageOwnership::Lent) => {
                 let why = format!(
                     "a move that this node's state lacks has given its disks on Ceph to another node. {remedy}"
                 );
@@ -68,7 +68,7 @@ impl Jobs {
             }
             _ => self.pools.take_from_others(vm).await?,
         }
-        if tenure.is_some() {
+        if image_ownership.is_some() {
             // A disk that was attached is a client of its own.
             let open = self.open_on_ceph(id).await?;
             if open != self.queue(id).state().shared.registered {
@@ -114,7 +114,7 @@ impl Jobs {
     pub(crate) async fn register_guest(&self, vm: VmId) -> Result<()> {
         let has_shared = self.pools.places(vm).await?.values().any(|pool| self.pools.is_shared(pool));
         // The images of a guest that is leaving are named for its target. It was registered before.
-        if !has_shared || self.passages.of(vm).is_some_and(|passage| !passage.is_incoming) {
+        if !has_shared || self.moves.of(vm).is_some_and(|note| !note.is_incoming) {
             return Ok(());
         }
         self.register(vm, self.open_on_ceph(vm).await?).await

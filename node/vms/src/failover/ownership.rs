@@ -18,7 +18,7 @@ const VOTERS_MIN: usize = 3;
 
 /// Whether a node still owns a VM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum Ownership {
     Owner,
     /// The replica's node has taken it over, in this epoch.
     Replaced(u32),
@@ -26,24 +26,24 @@ pub(crate) enum Standing {
 
 /// What this run of the daemon has learned.
 #[derive(Debug)]
-pub(crate) struct Ownership {
+pub(crate) struct KnownOwnership {
     started: Timestamp,
-    known: Mutex<BTreeMap<VmId, Standing>>,
+    known: Mutex<BTreeMap<VmId, Ownership>>,
 }
 
-impl Default for Ownership {
+impl Default for KnownOwnership {
     fn default() -> Self {
         Self { started: SystemClock.now(), known: Mutex::default() }
     }
 }
 
-impl Ownership {
-    pub(crate) fn of(&self, vm: VmId) -> Option<Standing> {
+impl KnownOwnership {
+    pub(crate) fn of(&self, vm: VmId) -> Option<Ownership> {
         lock(&self.known).get(&vm).copied()
     }
 
-    pub(crate) fn set(&self, vm: VmId, standing: Standing) {
-        lock(&self.known).insert(vm, standing);
+    pub(crate) fn set(&self, vm: VmId, ownership: Ownership) {
+        lock(&self.known).insert(vm, ownership);
     }
 
     pub(crate) fn forget(&self, vm: VmId) {
@@ -53,14 +53,17 @@ impl Ownership {
 
 impl Jobs {
     /// Why the guest must not be started yet.
-    pub(crate) async fn doubt(&self, DesiredVm { vm, overridden_at, .. }: &DesiredVm) -> Result<Option<String>> {
+    pub(crate) async fn why_not_start(
+        &self,
+        DesiredVm { vm, overridden_at, .. }: &DesiredVm,
+    ) -> Result<Option<String>> {
         let (name, Some(replica)) = (&vm.name, &vm.moves.replica) else {
-            self.ownership.set(vm.id, Standing::Owner);
+            self.ownership.set(vm.id, Ownership::Owner);
             return Ok(None);
         };
         let other = &replica.name;
         let why = match self.ownership.of(vm.id) {
-            Some(Standing::Replaced(epoch)) if epoch > vm.moves.epoch => format!(
+            Some(Ownership::Replaced(epoch)) if epoch > vm.moves.epoch => format!(
                 "{other} has taken it over, which this node's state lacks. If waifuctl doctor says that their histories \
                  differ, run here: waifud rejoin"
             ),
@@ -74,7 +77,7 @@ impl Jobs {
                     || (is_asked_for && vm.desired != Desired::Stopped)
                     || (has_majority && self.record(vm.id).await.is_ok())
                 {
-                    self.ownership.set(vm.id, Standing::Owner);
+                    self.ownership.set(vm.id, Ownership::Owner);
                     return Ok(None);
                 }
                 format!(

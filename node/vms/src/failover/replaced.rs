@@ -33,7 +33,7 @@ impl Jobs {
         let mut macs = Vec::new();
         for VmBrief { vm, .. } in self.consensus.read(|view| view.vms_brief()).await? {
             let has_replaced = vm.history.identity.is_some() || vm.moves.epoch > 0;
-            if vm.node == me || !has_replaced || self.passages.of(vm.id).is_some() {
+            if vm.node == me || !has_replaced || self.moves.of(vm.id).is_some() {
                 continue;
             }
             // An older state may only lack that the VM has come here.

@@ -1,4 +1,4 @@
-//! Takes over the libvirt domain that a VM's record names. The cluster has the record before the domain is touched, and the
+//! Imports the libvirt domain that a VM's record names. The cluster has the record before the domain is touched, and the
 //! VM gets the disks after the domain is gone. So at every moment exactly one of them can run, or will without further help.
 //!
 //! ```text
@@ -53,10 +53,10 @@ fn next(domain: &ForeignDomain, imported: &Imported) -> Next {
 }
 
 impl Jobs {
-    /// Continues the takeover of a VM's domain, if it has one. Returns what it waits for. The caller has locked the disks.
-    pub async fn take_over(&self, vm: &Vm, queue: &Queue) -> Result<Option<String>> {
+    /// Continues the import of a VM's domain, if it has one. Returns what it waits for. The caller has locked the disks.
+    pub(crate) async fn import_domain(&self, vm: &Vm, queue: &Queue) -> Result<Option<String>> {
         let Some(imported) = &vm.spec.hardware.imported else { return Ok(None) };
-        if self.pools.domain_note(vm.id, DomainNote::TakenOver).await?.is_some() {
+        if self.pools.domain_note(vm.id, DomainNote::Imported).await?.is_some() {
             return Ok(None);
         }
         // A guest that was started just before its definition went is still there afterwards.
@@ -83,11 +83,11 @@ impl Jobs {
                 domain.name, vm.name
             )));
         }
-        self.pools.take_over(vm.id, &Which::Root(1), &imported.root).await?;
+        self.pools.import_in_place(vm.id, &Which::Root(1), &imported.root).await?;
         for (record, disk) in &imported.data {
-            self.pools.take_over(vm.id, &Which::Data(record.into()), disk).await?;
+            self.pools.import_in_place(vm.id, &Which::Data(record.into()), disk).await?;
         }
-        self.pools.set_domain_note(vm.id, DomainNote::TakenOver, import::hardware_summary(&vm.spec)).await?;
+        self.pools.set_domain_note(vm.id, DomainNote::Imported, import::hardware_summary(&vm.spec)).await?;
         tracing::info!(vm = %vm.id, domain = imported.domain, "took over a libvirt domain");
         Ok(None)
     }

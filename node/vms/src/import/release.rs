@@ -78,7 +78,7 @@ impl Jobs {
     }
 
     async fn is_importing(&self, vm: &Vm) -> Result<bool> {
-        Ok(vm.spec.hardware.imported.is_some() && self.pools.domain_note(vm.id, DomainNote::TakenOver).await?.is_none())
+        Ok(vm.spec.hardware.imported.is_some() && self.pools.domain_note(vm.id, DomainNote::Imported).await?.is_none())
     }
 
     /// Where the disks of a VM will be, the root disk first.
@@ -102,7 +102,7 @@ impl Jobs {
 
     /// The definition from before the import if it still describes the VM, otherwise one that is made from waifud's.
     async fn plain_domain(&self, vm: &Vm, places: &[(Which, Place)], changes: &mut Vec<String>) -> Result<Element> {
-        let summary = self.pools.domain_note(vm.id, DomainNote::TakenOver).await?;
+        let summary = self.pools.domain_note(vm.id, DomainNote::Imported).await?;
         let original = self.pools.domain_note(vm.id, DomainNote::Original).await?;
         let hardware = &vm.spec.hardware;
         // A disk that was attached since has the place of another one in that definition, even if it has its name.

@@ -58,9 +58,9 @@ impl Jobs {
     }
 
     async fn obstacle(&self, desired @ DesiredVm { vm, .. }: &DesiredVm, queue: &Queue) -> Option<Obstacle> {
-        let waits = match self.doubt(desired).await {
+        let waits = match self.why_not_start(desired).await {
             // A VM that is moving has its disks, and the note that shows this may already be gone.
-            Ok(None) if vm.moves.current.is_none() => self.take_over(vm, queue).await,
+            Ok(None) if vm.moves.current.is_none() => self.import_domain(vm, queue).await,
             other => other,
         };
         match waits {
@@ -91,7 +91,7 @@ impl DiskJobs for Jobs {
     async fn access(&self, id: VmId, desired: Option<&DesiredVm>) -> DiskAccess {
         let vm = desired.map(|desired| &desired.vm);
         if vm.is_none_or(|vm| vm.moves.replica.is_some()) {
-            self.replicas.attend(id);
+            self.replicas.wake(id);
         }
         let is_released = vm.is_some_and(Vm::is_released);
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
@@ -101,7 +101,7 @@ impl DiskJobs for Jobs {
         let job_ran = {
             let mut state = queue.state();
             if std::mem::replace(&mut state.migration, migration) != migration {
-                self.passages.attend(id);
+                self.moves.wake(id);
             }
             let generation = vm.map(|vm| vm.generation);
             if std::mem::replace(&mut state.generation, generation) != generation {
@@ -120,10 +120,10 @@ impl DiskJobs for Jobs {
         let mut access = DiskAccess { guard: Some(Box::new(guard)), job_ran, ..DiskAccess::default() };
         // A pass may still have the record from before the move.
         access.has_arrived = vm.is_some() && std::mem::take(&mut queue.state().has_arrived);
-        access.is_in_passage =
-            self.passages.of(id).is_some_and(|passage| passage.is_incoming || Some(passage.id) != migration);
+        access.has_unfinished_move =
+            self.moves.of(id).is_some_and(|note| note.is_incoming || Some(note.id) != migration);
         let looked = match desired.filter(|_| vm.is_some()) {
-            _ if access.is_in_passage => return access,
+            _ if access.has_unfinished_move => return access,
             Some(desired) => {
                 access.obstacle = self.obstacle(desired, &queue).await;
                 self.pools.user_disks(id).await.map_err(JobError::from)

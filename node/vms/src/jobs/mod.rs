@@ -11,11 +11,10 @@
 //!   backups ───► reading ──────┤
 //!          └───► checkpoints ──┤
 //!   other nodes ► migration ───┤
-//!   reconcile ─► access ───────┴─► takeover, removal ─► release
+//!   reconcile ─► access ───────┴─► import, removal ─► release
 //! ```
 
 mod access;
-pub(crate) mod attention;
 mod checkpoints;
 mod export;
 pub(crate) mod firmware;
@@ -28,9 +27,9 @@ mod retention;
 pub(crate) mod snapshots;
 pub(crate) mod transfers;
 mod upkeep;
+pub(crate) mod wake_set;
 
-use crate::{ahead::Notes, failover::ownership::Ownership, moves::Passages, reconcile::Proposer};
-use attention::Attention;
+use crate::{ahead::Notes, failover::ownership::KnownOwnership, moves::MoveNotes, reconcile::Proposer};
 pub use firmware::Pair;
 pub use queue::Problem;
 use queue::{Job, Queue};
@@ -58,6 +57,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{CHAIN_MAX, Departure, Pools, VolumeError};
 use waifud_tasks::{Cancelled, Kind, Object, Task, Tasks};
+use wake_set::WakeSet;
 
 pub(crate) type Result<T> = std::result::Result<T, JobError>;
 
@@ -110,9 +110,12 @@ pub enum JobError {
     Network(#[from] waifud_net::NetworkError),
     #[error(transparent)]
     Propose(#[from] crate::reconcile::ProposeFailure),
-    /// Why a move to another node or a round for a replica cannot go on.
     #[error("{0}")]
-    Migration(String),
+    Sync(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Move(#[from] crate::moves::MoveError),
+    #[error(transparent)]
+    Replica(#[from] crate::replicas::ReplicaError),
 }
 
 impl From<Cancelled> for JobError {
@@ -141,10 +144,10 @@ pub struct Jobs {
     pub tasks: Tasks,
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
-    pub passages: Passages,
+    pub moves: MoveNotes,
     /// The VMs for whose replicas this node may have a part.
-    pub(crate) replicas: Attention,
-    pub(crate) ownership: Ownership,
+    pub(crate) replicas: WakeSet,
+    pub(crate) ownership: KnownOwnership,
     pub(crate) queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
     scheduled: Semaphore,
     /// Changes when a VM may need upkeep.
@@ -163,7 +166,7 @@ impl Jobs {
         notes: Arc<Notes>,
         tasks: Tasks,
         frozen: PathBuf,
-        passages: Passages,
+        moves: MoveNotes,
     ) -> Self {
         Self {
             pools,
@@ -173,9 +176,9 @@ impl Jobs {
             notes,
             tasks,
             frozen,
-            passages,
-            replicas: Attention::default(),
-            ownership: Ownership::default(),
+            moves,
+            replicas: WakeSet::default(),
+            ownership: KnownOwnership::default(),
             queues: Mutex::default(),
             scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
             due: watch::Sender::default(),
@@ -198,7 +201,7 @@ impl Jobs {
     /// The copies that moves have left here, and that expire by themselves.
     pub async fn expendable_copies(&self) -> Result<Vec<Departure>> {
         let mut all = self.pools.departures().await?;
-        all.retain(|copy| !copy.has_snapshots && self.passages.of(copy.vm).is_none_or(|passage| passage.id != copy.id));
+        all.retain(|copy| !copy.has_snapshots && self.moves.of(copy.vm).is_none_or(|note| note.id != copy.id));
         Ok(all)
     }
 
@@ -209,7 +212,7 @@ impl Jobs {
 
     /// Makes this node's state survive a power cut, before something is done that only that state justifies.
     pub(crate) async fn sync_state(&self) -> Result<()> {
-        self.consensus.sync().await.map_err(|error| JobError::Migration(error.to_string()))
+        self.consensus.sync().await.map_err(|error| JobError::Sync(error.into()))
     }
 
     /// Lets reconcile look at all VMs, because a pool has changed.

@@ -43,7 +43,7 @@ pub(super) fn expired(all: &[Snapshot], now: Timestamp, run_time: u64) -> Vec<Sn
         SnapshotKind::Manual
         | SnapshotKind::Scheduled
         | SnapshotKind::Point { .. }
-        | SnapshotKind::Stranded
+        | SnapshotKind::LostWrites
         | SnapshotKind::Checkpoint { .. } => false,
     };
     all.iter().filter(is_over).map(|snapshot| snapshot.id).collect()

@@ -44,7 +44,7 @@ impl Wanted {
             SnapshotKind::Safety { .. } => "before",
             SnapshotKind::Temporary | SnapshotKind::Checkpoint { .. } => "copy",
             SnapshotKind::Point { .. } => "replica",
-            SnapshotKind::Stranded => "lost",
+            SnapshotKind::LostWrites => "lost",
         };
         let time = jiff::Timestamp::from_millisecond(at.0.cast_signed()).unwrap_or_default().strftime("%Y%m%d-%H%M%S");
         let suffixes = [String::new()].into_iter().chain((2..others.len() + 2).map(|number| format!(".{number}")));
@@ -156,10 +156,7 @@ impl Jobs {
         // This is the last point before the guest itself is sent.
         if snapshot.live
             && snapshot.is_point()
-            && self
-                .passages
-                .of(vm)
-                .is_some_and(|passage| passage.is_live && Some(passage.id) != self.queue(vm).state().given_up)
+            && self.moves.of(vm).is_some_and(|note| note.is_live && Some(note.id) != self.queue(vm).state().given_up)
         {
             self.pools.add_covers(&mut prepared).await?;
         }

@@ -80,7 +80,7 @@ impl Jobs {
     }
 
     /// Takes the covers off the disks of a VM that has not moved after all. The VM may be deleted or replaced by now.
-    pub(crate) async fn uncover(&self, vm: VmId) -> Result<()> {
+    pub(crate) async fn merge_covers(&self, vm: VmId) -> Result<()> {
         while !self.pools.covers(vm).await?.is_empty() {
             self.hypervisor.end_migration(vm).await?;
             let disks = self.queue(vm).start(Work::Change).await;

@@ -1,6 +1,6 @@
 //! The connection between the two nodes of a move or a replica, and what the source asks on its streams.
 
-use super::passages::Passage;
+use super::notes::MoveNote;
 use crate::jobs::{JobError, Result};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -49,12 +49,13 @@ pub(crate) enum Request {
     /// Bytes follow, to measure the speed.
     Probe,
     /// With the names and sizes of the images that it needs. The answer is a [`Welcome`], and each [`Delivery`] follows.
-    Offer(VmId, Box<Passage>, BTreeMap<String, u64>),
+    Offer(VmId, Box<MoveNote>, BTreeMap<String, u64>),
     /// After the answer, the stream is [joined](join) with the hypervisor.
     Channel(VmId, TaskId, Channel),
     HasGuest(VmId, TaskId),
-    /// Is the asking node still the owner, as it was in this epoch? The answer is a [`Standing`](crate::failover::ownership::Standing).
-    Standing(VmId, u32),
+    /// Is the asking node still the owner, as it was in this epoch? The answer is a [`Ownership`](crate::failover::ownership::Ownership).
+    #[serde(rename = "Standing")]
+    Ownership(VmId, u32),
     /// Has this replica snapshots from before a failover? If so, they follow the answer.
     HandIn(VmId, TaskId),
     /// A round for this replica, which needs these images, follows the answer.

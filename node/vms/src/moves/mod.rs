@@ -8,23 +8,26 @@
 //! Each node settles by itself, when its replica shows how the move has ended. The target never resumes or starts the
 //! guest before that, so undoing a move never loses a write.
 
+mod error;
 pub(crate) mod link;
+mod notes;
 pub(crate) mod outgoing;
-mod passages;
 mod source;
 mod survey;
 mod target;
 
+pub use error::MoveError;
+
 pub use link::{Link, Links};
-pub use passages::Passages;
+pub use notes::MoveNotes;
 
 use crate::{
-    failover::ownership::Standing,
+    failover::ownership::Ownership,
     jobs::{JobError, Jobs, Result, on_file, queue::Work},
     reconcile::{Observations, Reconciler},
     usage::History,
 };
-use passages::Passage;
+use notes::MoveNote;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use waifud_common::causes::chain;
@@ -37,7 +40,7 @@ use waifud_model::{
 use waifud_storage::{images::ImageStore, volumes::Which};
 use waifud_tasks::Periodic;
 
-/// The pause after a step has failed, and between two looks at something that sends no event.
+/// How long to wait before a step that has failed is repeated. Code that polls, because no event would wake it, waits as long.
 pub(crate) const AGAIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -52,14 +55,10 @@ pub struct Migrator {
     pub observations: Arc<dyn Observations>,
 }
 
-pub(crate) fn refusal(why: &str) -> JobError {
-    JobError::Migration(why.to_owned())
-}
-
 impl Migrator {
     /// Runs one task for each VM that is moving, and one for each with a replica. Never returns.
     pub async fn maintain(self: Arc<Self>, periodic: Periodic) {
-        tokio::join!(self.jobs.passages.due.serve(|vm| Arc::clone(&self).follow(vm)), self.maintain_replicas(periodic));
+        tokio::join!(self.jobs.moves.due.serve(|vm| Arc::clone(&self).follow(vm)), self.maintain_replicas(periodic));
     }
 
     pub(crate) async fn read(&self, vm: VmId) -> Result<Option<Vm>> {
@@ -77,7 +76,7 @@ impl Migrator {
             .await
             {
                 Ok(true) => {
-                    self.jobs.replicas.attend(vm);
+                    self.jobs.replicas.wake(vm);
                     return self.jobs.wake(vm);
                 }
                 Ok(false) => drop(timeout(AGAIN, applied.changed()).await),
@@ -94,8 +93,8 @@ impl Migrator {
 
     /// Does what the end of a move asks of this node. Returns whether that is done.
     async fn settle(&self, vm: VmId) -> Result<bool> {
-        let Some(passage) = self.jobs.passages.of(vm) else { return Ok(true) };
-        let (id, notes) = (passage.id, Arc::clone(&self.jobs.notes));
+        let Some(note) = self.jobs.moves.of(vm) else { return Ok(true) };
+        let (id, notes) = (note.id, Arc::clone(&self.jobs.notes));
         let is_current = notes.is_current();
         let read = self.jobs.consensus.read(move |view| {
             let record = view.vm(vm)?;
@@ -106,61 +105,61 @@ impl Migrator {
             Ok(Some((view.migration_end(vm, id)?, record.map_or(Ok(None), |record| notes.as_here(view, record))?)))
         });
         let Some((end, here)) = read.await? else { return Ok(false) };
-        if let (true, Some(record)) = (passage.is_incoming, &here)
+        if let (true, Some(record)) = (note.is_incoming, &here)
             && (end == Some(MigrationPhase::Switched) || (end.is_none() && is_current))
         {
-            return self.arrive(record, &passage).await.map(|()| true);
+            return self.arrive(record, &note).await.map(|()| true);
         }
         if end.is_none() && !is_current {
             return Ok(false);
         }
         let _turn = self.jobs.queue(vm).start(Work::Job).await;
         // The target may have taken another offer meanwhile.
-        if self.jobs.passages.of(vm).is_none_or(|now| now.id != id) {
+        if self.jobs.moves.of(vm).is_none_or(|now| now.id != id) {
             return Ok(false);
         }
-        if !passage.is_incoming && end != Some(MigrationPhase::Switched) {
-            self.jobs.uncover(vm).await?;
+        if !note.is_incoming && end != Some(MigrationPhase::Switched) {
+            self.jobs.merge_covers(vm).await?;
         }
         let _disks = self.jobs.exclusive(vm).await;
-        if !passage.is_incoming && end == Some(MigrationPhase::Undone) {
-            self.jobs.pools.reclaim(vm, &passage.shared, id).await?;
+        if !note.is_incoming && end == Some(MigrationPhase::Undone) {
+            self.jobs.pools.reclaim(vm, &note.shared, id).await?;
         }
-        match (passage.is_incoming, end) {
-            (true, Some(MigrationPhase::Undone)) => self.discard(vm, &passage).await?,
+        match (note.is_incoming, end) {
+            (true, Some(MigrationPhase::Undone)) => self.discard(vm, &note).await?,
             // The VM was deleted before it was started here. Reconcile removes it.
             (true, Some(_)) => {}
             // No record says what these disks are, so they are kept, and listed as unclaimed.
             (true, None) => self.remove_guest(vm).await?,
-            (false, Some(MigrationPhase::Switched)) => self.depart(vm, passage).await?,
-            (false, Some(_)) if here.is_some() => self.stay(vm, &passage).await?,
+            (false, Some(MigrationPhase::Switched)) => self.depart(vm, note).await?,
+            (false, Some(_)) if here.is_some() => self.stay(vm, &note).await?,
             // A failover or a deletion has ended it, so the guest must not go on.
             (false, Some(_)) => self.jobs.hypervisor.end_migration(vm).await?,
             (false, None) => {}
         }
-        self.jobs.passages.remove(vm).await.map(|()| true)
+        self.jobs.moves.remove(vm).await.map(|()| true)
     }
 
     /// The guest is resumed first, because it stands still until then.
-    async fn arrive(&self, vm: &Vm, passage: &Passage) -> Result<()> {
-        let Jobs { hypervisor, pools, passages, .. } = &*self.jobs;
+    async fn arrive(&self, vm: &Vm, note: &MoveNote) -> Result<()> {
+        let Jobs { hypervisor, pools, moves, .. } = &*self.jobs;
         let is_on = !hypervisor.open_files(vm.id).await?.is_empty();
         if is_on && vm.desired == Desired::Running {
             self.jobs.register_guest(vm.id).await?;
             hypervisor.resume(vm.id).await?;
         }
-        if !passage.shared.is_empty() {
+        if !note.shared.is_empty() {
             // Detached disks were lent with the others.
-            pools.leave_others(vm.id, &Which::of(&passage.disks)).await?;
+            pools.leave_others(vm.id, &Which::of(&note.disks)).await?;
         }
         if is_on {
-            self.jobs.adopt_firmware(vm.id, passage.disks.disk_life).await?;
+            self.jobs.adopt_firmware(vm.id, note.disks.disk_life).await?;
         }
         hypervisor.end_migration(vm.id).await?;
-        self.jobs.ownership.set(vm.id, Standing::Owner);
+        self.jobs.ownership.set(vm.id, Ownership::Owner);
         self.jobs.queue(vm.id).state().has_arrived = true;
         self.jobs.queue(vm.id).need_upkeep();
-        passages.remove(vm.id).await
+        moves.remove(vm.id).await
     }
 
     pub(crate) async fn remove_guest(&self, vm: VmId) -> Result<()> {
@@ -173,16 +172,16 @@ impl Migrator {
     }
 
     /// Deletes the target's copy of a VM that never ran there.
-    async fn discard(&self, vm: VmId, passage: &Passage) -> Result<()> {
+    async fn discard(&self, vm: VmId, note: &MoveNote) -> Result<()> {
         self.remove_guest(vm).await?;
-        match passage.replica {
-            Some(replica) => Ok(self.jobs.pools.step_back(vm, &Which::of(&passage.disks), replica).await?),
-            None => Ok(self.jobs.pools.abandon(vm, &passage.pools).await?),
+        match note.replica {
+            Some(replica) => Ok(self.jobs.pools.step_back(vm, &Which::of(&note.disks), replica).await?),
+            None => Ok(self.jobs.pools.abandon(vm, &note.pools).await?),
         }
     }
 
-    async fn depart(&self, vm: VmId, passage: Passage) -> Result<()> {
-        let Passage { id, name, ip, disks, leaves_snapshots, replica, is_live, shared, .. } = passage;
+    async fn depart(&self, vm: VmId, note: MoveNote) -> Result<()> {
+        let MoveNote { id, name, ip, disks, leaves_snapshots, replica, is_live, shared, .. } = note;
         self.jobs.ownership.forget(vm);
         self.jobs.notes.note_departure(vm).await?;
         self.remove_guest(vm).await?;
@@ -199,8 +198,8 @@ impl Migrator {
     }
 
     /// Lets the source's guest go on. If it had left, reconcile starts it in a new domain.
-    async fn stay(&self, vm: VmId, passage: &Passage) -> Result<()> {
-        let (hypervisor, life) = (&self.jobs.hypervisor, passage.disks.disk_life);
+    async fn stay(&self, vm: VmId, note: &MoveNote) -> Result<()> {
+        let (hypervisor, life) = (&self.jobs.hypervisor, note.disks.disk_life);
         if self.end_sending(vm).await? == Some(DomainState::Off(OffReason::Migrated)) {
             self.jobs.pools.keep_variables(vm, life, self.jobs.variables(vm, life).await?).await?;
             hypervisor.undefine(vm).await?;

@@ -1,10 +1,9 @@
 //! Sends the disks, the output and the running guest of a VM to the target of its move.
 
 use super::{
-    Migrator,
+    Migrator, MoveError,
     link::{self, Delivery, Link, Request, Welcome},
-    passages::Passage,
-    refusal,
+    notes::MoveNote,
     source::Run,
 };
 use crate::{
@@ -94,9 +93,9 @@ impl Migrator {
     pub(crate) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
         let (id, jobs) = (vm.id, &self.jobs);
         if jobs.consensus.read(move |view| view.ahead(id)).await?.is_some() {
-            return Err(refusal("an older state was put back"));
+            return Err(MoveError::OlderState.into());
         }
-        let is_first = jobs.passages.of(id).is_none();
+        let is_first = jobs.moves.of(id).is_none();
         if is_first {
             // After a power cut, this node must still know of the move, or it could start the guest.
             jobs.sync_state().await?;
@@ -109,10 +108,10 @@ impl Migrator {
         drop(disks);
         let mut load = self.load(vm, migration).await?;
         if let Some((why, _)) = load.obstacle(vm, migration) {
-            return Err(refusal(&why));
+            return Err(MoveError::Obstacle(why).into());
         }
         let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to);
-        let passage = Passage {
+        let note = MoveNote {
             id: migration.id,
             is_incoming: false,
             is_live: migration.mode == Mode::Live,
@@ -128,7 +127,7 @@ impl Migrator {
         };
         if is_first {
             jobs.register_guest(id).await?;
-            jobs.passages.set(id, passage.clone()).await?;
+            jobs.moves.set(id, note.clone()).await?;
         }
         let stage = match (migration.mode, migration.phase) {
             (Mode::Live, _) => Stage::Open,
@@ -145,7 +144,7 @@ impl Migrator {
                     return Ok(());
                 }
             },
-            _ if load.route.is_whole && load.cargo.kinds.values().any(|kind| *kind == Some(PoolKind::Zfs)) => {
+            _ if load.route.is_whole && load.payload.kinds.values().any(|kind| *kind == Some(PoolKind::Zfs)) => {
                 self.snapshot(&run.job, migration, 2).await.map(|_| Stage::Closed)?
             }
             _ => Stage::Closed,
@@ -155,7 +154,7 @@ impl Migrator {
             let outgoing = match outgoing {
                 Some(outgoing) => outgoing,
                 None => outgoing
-                    .insert(self.offer(id, migration, passage, load.cargo.images.iter().cloned().collect()).await?),
+                    .insert(self.offer(id, migration, note, load.payload.images.iter().cloned().collect()).await?),
             };
             *away_since = None;
             if let Some(replica) = replica {
@@ -195,7 +194,7 @@ impl Migrator {
         tokio::select! {
             biased;
             sent = work => sent,
-            ended = self.phase_ends(id, migration) => ended.and(Err(refusal("it was cancelled"))),
+            ended = self.phase_ends(id, migration) => ended.and(Err(MoveError::Cancelled.into())),
         }
     }
 
@@ -209,7 +208,7 @@ impl Migrator {
         &self,
         vm: VmId,
         migration: &Migration,
-        passage: Passage,
+        note: MoveNote,
         mut images: Vec<PathBuf>,
     ) -> Result<Outgoing> {
         let live = self.jobs.hypervisor.find(vm).await?.and_then(|domain| domain.live);
@@ -217,7 +216,7 @@ impl Migrator {
         let sizes = sizes_of(images.iter()).await?;
         let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
         let mut wire = link::open(&*link).await?;
-        let Welcome { images: there, log } = wire.ask(&Request::Offer(vm, Box::new(passage), sizes)).await?;
+        let Welcome { images: there, log } = wire.ask(&Request::Offer(vm, Box::new(note), sizes)).await?;
         let files =
             images.into_iter().filter_map(|image| there.get(&file_name(&image)).cloned().map(|there| (image, there)));
         let (count, done) = watch::channel(0);
@@ -277,7 +276,7 @@ impl Migrator {
         let _running = job.queue.start(Work::Transfer).await;
         let live = hypervisor.find(vm).await?.and_then(|domain| domain.live);
         if live.iter().flat_map(|live| &live.disks).any(|disk| !outbound.volumes.contains_key(&disk.path)) {
-            return Err(refusal("the guest has other disks than its record; reboot it, or move it with --restart"));
+            return Err(MoveError::OtherDisks.into());
         }
         let (channels, opened) = mpsc::unbounded_channel();
         let before = ByteSize::bytes(*outgoing.done.borrow());
@@ -295,7 +294,7 @@ impl Migrator {
         let failure: JobError = tokio::select! {
             biased;
             sent = &mut send => return Ok(sent?),
-            () = interrupt.cancelled() => refusal("the guest had to be stopped, paused or resumed"),
+            () = interrupt.cancelled() => MoveError::PowerChanged.into(),
             Err(error) = link::carry(link, vm, id, opened) => error,
             Err(error @ VolumeError::Target(_)) = outgoing.sender.wire.reply::<()>() => error.into(),
             never = show => never,
@@ -303,7 +302,7 @@ impl Migrator {
         match timeout(REASON_WITHIN, send).await {
             Ok(Ok(paused)) => Ok(paused),
             Ok(Err(error)) if matches!(failure, JobError::Volume(VolumeError::Link(_))) => {
-                Err(JobError::Migration(format!("{}; {}", chain(&failure), chain(&error))))
+                Err(MoveError::LinkBroke { link: Box::new(failure), hypervisor: error }.into())
             }
             _ => Err(failure),
         }

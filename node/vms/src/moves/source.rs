@@ -3,8 +3,8 @@
 use super::{
     AGAIN, Migrator,
     link::{self, Request},
+    notes::MoveNote,
     outgoing::Outgoing,
-    passages::Passage,
 };
 use crate::{
     jobs::{
@@ -66,9 +66,9 @@ impl Migrator {
 
     /// Takes the move that reconcile has seen to its end, if there is one. An earlier move must be settled first.
     pub(crate) async fn lead(&self, vm: VmId) -> Result<()> {
-        let passage = self.jobs.passages.of(vm);
+        let note = self.jobs.moves.of(vm);
         let seen = self.jobs.queue(vm).state().migration;
-        let Some(id) = seen.filter(|id| passage.as_ref().is_none_or(|passage| passage.id == *id)) else {
+        let Some(id) = seen.filter(|id| note.as_ref().is_none_or(|note| note.id == *id)) else {
             return Ok(());
         };
         let Some((_, first)) = self.current(vm, id).await? else { return Ok(()) };
@@ -77,7 +77,7 @@ impl Migrator {
         let job = self.jobs.job(vm, &task);
         // A backup is not in the queue while it waits for its target, and would be cancelled when the VM has left.
         let backup_is_running = || {
-            passage.is_none()
+            note.is_none()
                 && self.jobs.tasks.is_running(|task| task.kind == Kind::Backup && task.object == Object::Vm(vm))
         };
         let places = async {
@@ -94,8 +94,8 @@ impl Migrator {
             _ = self.phase_ends(vm, &first), if first.phase != MigrationPhase::Cancelling => None,
             () = sleep(AGAIN), if first.phase == MigrationPhase::Cancelling => None,
         };
-        let has_left = passage.as_ref().is_some_and(|passage| passage.has_left);
-        let attempt = MoveAttempt { is_interrupted: passage.is_some(), has_left, ..MoveAttempt::default() };
+        let has_left = note.as_ref().is_some_and(|note| note.has_left);
+        let attempt = MoveAttempt { is_interrupted: note.is_some(), has_left, ..MoveAttempt::default() };
         let mut run = Run { job, attempt, outgoing: None, away_since: None, stays: None };
         while let Some((record, migration)) = self.current(vm, id).await? {
             if let Err(error) = self.step(&mut run, &record, &migration).await {
@@ -114,7 +114,7 @@ impl Migrator {
         task.end((end != Some(MigrationPhase::Switched)).then_some(why));
         // Before the work that waits in the queue, which would fail.
         if end == Some(MigrationPhase::Undone) && self.jobs.queue(vm).state().given_up != Some(id) {
-            self.jobs.uncover(vm).await
+            self.jobs.merge_covers(vm).await
         } else {
             Ok(())
         }
@@ -122,9 +122,9 @@ impl Migrator {
 
     /// Lets snapshots and backups go on while there is no quorum to undo a move.
     async fn give_up(&self, vm: VmId, id: TaskId) -> Result<()> {
-        self.jobs.uncover(vm).await?;
-        if let Some(passage) = self.jobs.passages.of(vm) {
-            self.jobs.pools.reclaim(vm, &passage.shared, id).await?;
+        self.jobs.merge_covers(vm).await?;
+        if let Some(note) = self.jobs.moves.of(vm) {
+            self.jobs.pools.reclaim(vm, &note.shared, id).await?;
         }
         self.jobs.queue(vm).state().given_up = Some(id);
         Ok(())
@@ -135,7 +135,7 @@ impl Migrator {
             _ if run.stays.is_some() => run.stays,
             // Nothing may delay the command that the guest waits for.
             Mode::Live if run.attempt.target == TargetGuest::Waits => None,
-            Mode::Live if self.jobs.passages.of(vm.id).is_some() => self.end_sending(vm.id).await?,
+            Mode::Live if self.jobs.moves.of(vm.id).is_some() => self.end_sending(vm.id).await?,
             _ => self.jobs.hypervisor.find(vm.id).await?.map(|domain| domain.state),
         };
         let step = plan_move(migration, state, &run.attempt);
@@ -206,10 +206,10 @@ impl Migrator {
         if let (Ok(recording), Some(paused)) = (&recorded, paused.filter(|_| resumes)) {
             run.job.task.log(format!("the guest was paused for about {} ms", (paused + *recording).as_millis()));
         }
-        if let Some(passage) = self.jobs.passages.of(vm).filter(|passage| recorded.is_err() && !passage.has_left)
+        if let Some(note) = self.jobs.moves.of(vm).filter(|note| recorded.is_err() && !note.has_left)
             && migration.mode == Mode::Live
         {
-            self.jobs.passages.set(vm, Passage { has_left: true, ..passage }).await?;
+            self.jobs.moves.set(vm, MoveNote { has_left: true, ..note }).await?;
         }
         recorded.map(drop)
     }

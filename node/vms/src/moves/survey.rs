@@ -1,7 +1,7 @@
 //! Finds out what a move would send, and what only the two nodes know against it. Changes nothing.
 
 use super::{
-    Migrator,
+    Migrator, MoveError,
     link::{self, Request, Verdict},
     outgoing::sizes_of,
 };
@@ -23,7 +23,7 @@ use waifud_model::{
     storage::{DiskSet, PoolKind, PoolRecord},
     vm::Vm,
 };
-use waifud_storage::volumes::{Cargo, Route, SnapshotKind, VolumeError};
+use waifud_storage::volumes::{Payload, Route, SnapshotKind, VolumeError};
 
 /// Enough to fill a connection's window twice.
 const PROBE: usize = 8 << 20;
@@ -33,7 +33,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
 /// What goes where.
 #[derive(Debug)]
 pub(crate) struct Load {
-    pub(crate) cargo: Cargo,
+    pub(crate) payload: Payload,
     pub(crate) route: Route,
     pub(crate) leaves_snapshots: bool,
     /// The snapshots that stay behind in any case, because they lack a disk.
@@ -79,14 +79,14 @@ impl Load {
 
 impl Migrator {
     pub(crate) async fn load(&self, vm: &Vm, migration: &Migration) -> Result<Load> {
-        let cargo = self.jobs.pools.cargo(vm.id, &DiskSet::of(vm)).await?;
+        let payload = self.jobs.pools.payload(vm.id, &DiskSet::of(vm)).await?;
         let (me, to, image) = (self.me, migration.to, vm.spec.image.clone());
         let read = self.jobs.consensus.read(move |view| {
             Ok((view.node(me)?.zip(view.node(to)?), view.template_version(&image.template, image.version)?))
         });
         let (nodes, image) = read.await?;
-        let (source, target) = nodes.ok_or_else(|| JobError::Migration("one of its nodes was removed".to_owned()))?;
-        let pools: BTreeMap<_, _> = cargo.kinds.keys().map(|pool| (pool.clone(), migration.pool_for(pool))).collect();
+        let (source, target) = nodes.ok_or(MoveError::NodeRemoved)?;
+        let pools: BTreeMap<_, _> = payload.kinds.keys().map(|pool| (pool.clone(), migration.pool_for(pool))).collect();
         let is_common =
             |(from, to): &(&PoolName, &PoolName)| from == to && is_shared([&source.pools, &target.pools], to);
         let shared: BTreeSet<_> = pools.iter().filter(is_common).map(|(pool, _)| pool.clone()).collect();
@@ -95,31 +95,31 @@ impl Migrator {
             let is_alike = |there: &PoolRecord| Some(there.kind) == *kind && there.kind != PoolKind::Rbd;
             shared.contains(pool) || (kind.is_some() && target.pools.get(&pools[pool]).is_none_or(is_alike))
         };
-        let is_whole = cargo.kinds.iter().all(keeps_kind) && !(migration.without_snapshots && cargo.snapshots > 0);
+        let is_whole = payload.kinds.iter().all(keeps_kind) && !(migration.without_snapshots && payload.snapshots > 0);
         // Only a directory's files stand on the target's own copy of the image.
         let root = &vm.spec.hardware.pool;
         let image = image.filter(|image| {
-            image.least_disk() > ByteSize::ZERO && !(is_whole && cargo.kinds.get(root) == Some(&Some(PoolKind::Dir)))
+            image.least_disk() > ByteSize::ZERO && !(is_whole && payload.kinds.get(root) == Some(&Some(PoolKind::Dir)))
         });
-        let snapshots = cargo.snapshot_bytes.iter().filter(|_| is_whole);
+        let snapshots = payload.snapshot_bytes.iter().filter(|_| is_whole);
         let mut needed = BTreeMap::<_, ByteSize>::new();
         for (pool, bytes) in
-            cargo.disk_bytes.iter().chain(snapshots).chain(image.as_ref().map(|image| (root, &image.size)))
+            payload.disk_bytes.iter().chain(snapshots).chain(image.as_ref().map(|image| (root, &image.size)))
         {
             let sum = needed.entry(migration.pool_for(pool)).or_default();
             *sum = *sum + *bytes;
         }
         needed.retain(|pool, _| !shared.contains(pool));
-        if vm.has_replica_on(to) && cargo.has_points {
+        if vm.has_replica_on(to) && payload.has_points {
             needed.values_mut().for_each(|bytes| *bytes = ByteSize::ZERO);
         }
-        let leaves_snapshots = !is_whole && cargo.snapshots > 0;
+        let leaves_snapshots = !is_whole && payload.snapshots > 0;
         let mut all = self.jobs.pools.snapshots(vm.id).await?;
         all.retain(|snapshot| {
-            snapshot.incomplete && matches!(snapshot.kind, SnapshotKind::Manual | SnapshotKind::Stranded)
+            snapshot.incomplete && matches!(snapshot.kind, SnapshotKind::Manual | SnapshotKind::LostWrites)
         });
         Ok(Load {
-            cargo,
+            payload,
             incomplete: all.into_iter().map(|snapshot| snapshot.name).collect(),
             route: Route { pools, is_whole, point: None, shared },
             leaves_snapshots,
@@ -140,7 +140,7 @@ impl Migrator {
         let domain = self.jobs.hypervisor.find(vm.id).await?;
         let is_on = domain.as_ref().is_some_and(|domain| domain.state.is_active());
         let started_with = domain.and_then(|domain| domain.live?.extras.fixed.remove("devices"));
-        let snapshots = u32::try_from(load.cargo.snapshots).unwrap_or(u32::MAX);
+        let snapshots = u32::try_from(load.payload.snapshots).unwrap_or(u32::MAX);
         let mut survey = Survey {
             is_on,
             bytes: load.bytes(),
@@ -153,7 +153,7 @@ impl Migrator {
         };
         let (name, to) = (&vm.name, &migration.to_name);
         survey.obstacles.extend(load.obstacle(vm, migration));
-        if let Err(error) = sizes_of(load.cargo.images.iter()).await {
+        if let Err(error) = sizes_of(load.payload.images.iter()).await {
             survey.obstacles.push((
                 format!("an image below its disks is missing: {}", chain(&error)),
                 "waifuctl doctor".to_owned(),

@@ -1,10 +1,9 @@
 //! The target of a move: it answers the source's requests, as long as its own replica has the move.
 
 use super::{
-    AGAIN, Migrator,
+    AGAIN, Migrator, MoveError,
     link::{self, Delivery, Request, Verdict, Welcome},
-    passages::Passage,
-    refusal,
+    notes::MoveNote,
 };
 use crate::jobs::{JobError, Result, on_file, queue::Work};
 use std::{
@@ -59,21 +58,21 @@ impl Migrator {
                 wire.bytes().await?;
                 wire.answer(()).await?;
             }
-            Request::Offer(vm, passage, images) => self.take(from, vm, *passage, images, wire).await?,
+            Request::Offer(vm, note, images) => self.take(from, vm, *note, images, wire).await?,
             Request::Channel(vm, id, channel) => {
                 self.incoming(from, vm, id).await?;
                 let local = hypervisor.accept_channel(vm, channel).await?;
                 wire.answer(()).await?;
                 return Ok(Some(local));
             }
-            Request::Standing(vm, epoch) => wire.answer(self.standing(from, vm, epoch).await?).await?,
+            Request::Ownership(vm, epoch) => wire.answer(self.ownership(from, vm, epoch).await?).await?,
             Request::HandIn(vm, replica) => self.hand_in(from, (vm, replica), wire).await?,
             Request::Round(vm, replica, images) => self.take_round(from, (vm, replica), images, wire).await?,
             Request::HasGuest(vm, id) => {
                 let is_on = hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active());
-                // Without a passage, the VM has arrived in a history that the source does not know.
-                let has_it = match self.jobs.passages.of(vm) {
-                    Some(passage) => passage.id == id && is_on,
+                // Without a note, the VM has arrived in a history that the source does not know.
+                let has_it = match self.jobs.moves.of(vm) {
+                    Some(note) => note.id == id && is_on,
                     None => !self.jobs.pools.places(vm).await?.is_empty(),
                 };
                 wire.answer(has_it).await?;
@@ -95,7 +94,7 @@ impl Migrator {
                 Err(error) => problems.push(format!("cannot take it: {}", chain(&error))),
             }
         }
-        if self.jobs.passages.of(vm).is_none() {
+        if self.jobs.moves.of(vm).is_none() {
             problems.extend(self.in_the_way(vm).await?);
         }
         Ok(Verdict { host, problems, erases: erases.into_iter().collect() })
@@ -149,7 +148,7 @@ impl Migrator {
         let is_it = |record: &Vm| {
             record.node == from && record.moves.current.iter().any(|current| (current.id, current.to) == (id, self.me))
         };
-        self.caught_up(vm, is_it).await?.ok_or_else(|| refusal("its copy of the cluster's state lacks this move"))
+        self.caught_up(vm, is_it).await?.ok_or_else(|| MoveError::Unknown.into())
     }
 
     /// Waits a while for this node's state to have such a record.
@@ -169,40 +168,38 @@ impl Migrator {
     /// Waits a while until nothing is left here of the VM's moves, except of this one.
     pub(crate) async fn cleared_up(&self, vm: VmId, except: Option<TaskId>) -> Result<()> {
         let settled = async {
-            while self.jobs.passages.of(vm).is_some_and(|earlier| Some(earlier.id) != except) {
+            while self.jobs.moves.of(vm).is_some_and(|earlier| Some(earlier.id) != except) {
                 sleep(AGAIN / 10).await;
             }
         };
-        timeout(CATCH_UP_WITHIN, settled)
-            .await
-            .map_err(|_| refusal("it has not cleared up after an earlier move of this VM"))
+        timeout(CATCH_UP_WITHIN, settled).await.map_err(|_| MoveError::EarlierMove.into())
     }
 
     async fn take(
         &self,
         from: NodeId,
         vm: VmId,
-        passage: Passage,
+        note: MoveNote,
         images: BTreeMap<String, u64>,
         wire: &mut Wire,
     ) -> Result<()> {
-        let (id, passages) = (passage.id, &self.jobs.passages);
+        let (id, moves) = (note.id, &self.jobs.moves);
         let record = self.incoming(from, vm, id).await?;
         self.cleared_up(vm, Some(id)).await?;
         let _turn = self.jobs.queue(vm).start(Work::Job).await;
-        if passages.of(vm).is_none() {
-            self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
+        if moves.of(vm).is_none() {
+            self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(MoveError::InTheWay(why)))?;
             let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
             if has_domain {
                 self.remove_guest(vm).await?;
             }
             if has_domain || self.jobs.pools.has_former_disks(&record).await? {
-                self.jobs.pools.depart_by_takeover(&record).await?;
+                self.jobs.pools.depart_by_failover(&record).await?;
             }
-            passages.set(vm, Passage { is_incoming: true, ..passage.clone() }).await?;
+            moves.set(vm, MoveNote { is_incoming: true, ..note.clone() }).await?;
         }
         let pools = &self.jobs.pools;
-        let _hold = pools.hold(vm, passage.needed, images.keys().cloned().collect(), &self.expendable().await?).await?;
+        let _hold = pools.hold(vm, note.needed, images.keys().cloned().collect(), &self.expendable().await?).await?;
         pools.expect(&record);
         let logs = self.logs.clone();
         on_file(logs.path(vm), move |_| logs.remove(vm)).await?;
@@ -212,7 +209,7 @@ impl Migrator {
             let delivery = tokio::select! {
                 biased;
                 delivery = wire.receive() => delivery?,
-                full = pools.reserve_reached(&passage.pools), if passage.is_live => return Err(full.into()),
+                full = pools.reserve_reached(&note.pools), if note.is_live => return Err(full.into()),
             };
             match delivery {
                 Delivery::Disks => pools.take(vm, wire).await?,
@@ -246,8 +243,7 @@ impl Migrator {
         let mut paths = BTreeMap::new();
         for (name, size) in named {
             let version = self.version_of(&name, ByteSize::bytes(size));
-            let version =
-                version.ok_or_else(|| refusal(&format!("the guest uses {name}, which is no image of this cluster")))?;
+            let version = version.ok_or_else(|| MoveError::UnknownImage(name.clone()))?;
             paths.insert(name, self.images.ensure(&version).await?);
         }
         Ok(paths)

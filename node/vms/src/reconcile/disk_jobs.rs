@@ -20,7 +20,7 @@ pub struct DiskAccess {
     /// The disks of the VM that are outside the pools.
     pub user_disks: BTreeSet<PathBuf>,
     /// A move between nodes has left something here, and must complete or remove that first.
-    pub is_in_passage: bool,
+    pub has_unfinished_move: bool,
     /// The guest has come from another node since the last pass.
     pub has_arrived: bool,
 }

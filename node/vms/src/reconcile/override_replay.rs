@@ -92,7 +92,7 @@ impl OverrideReplay {
             let mut look_at = None;
             let mut failed = false;
             for (vm, request) in self.overrides.all() {
-                match self.attend(vm, &request).await {
+                match self.wake(vm, &request).await {
                     Ok(true) => look_at = Some(Instant::now() + CHECK_INTERVAL),
                     Ok(false) => {}
                     Err(error) => {
@@ -115,7 +115,7 @@ impl OverrideReplay {
     }
 
     /// Returns true if the override has to be checked again soon.
-    async fn attend(&mut self, vm: VmId, request: &Override) -> Result<bool, ReplayError> {
+    async fn wake(&mut self, vm: VmId, request: &Override) -> Result<bool, ReplayError> {
         let record = self.consensus.read(move |view| view.vm(vm)).await?;
         let proposed = self.proposed.get(&vm) == Some(request);
         let found = self.verdict(request, vm, record.as_ref(), proposed);

@@ -141,12 +141,12 @@ impl Task {
             // This shows the other nodes that the owner knows the VM.
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
-        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, is_in_passage, has_arrived } =
+        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, has_unfinished_move, has_arrived } =
             self.shared.executor.jobs.access(self.id, desired).await;
         if let Some(desired) = desired.filter(|_| has_arrived) {
             self.history.arrived(&desired.vm);
         }
-        if is_in_passage {
+        if has_unfinished_move {
             return self.rest();
         }
         let seen = match self.in_time(self.shared.executor.observe(self.id, desired)).await {

@@ -1,12 +1,13 @@
 //! The part of the node that has a replica. After a failover that is the old owner, which first gives up its guest and disks.
 
+use super::ReplicaError;
 use crate::{
-    failover::ownership::Standing,
+    failover::ownership::Ownership,
     jobs::{
         JobError, Result,
         queue::{Place, Work},
     },
-    moves::{Migrator, refusal},
+    moves::Migrator,
 };
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::timeout};
@@ -24,36 +25,36 @@ const FREE_WITHIN: Duration = Duration::from_secs(15);
 
 impl Migrator {
     /// Answers a node that takes itself for the owner in this epoch.
-    pub(crate) async fn standing(&self, from: NodeId, id: VmId, epoch: u32) -> Result<Standing> {
-        let vm = self.read(id).await?.ok_or_else(|| refusal("its state lacks this VM"))?;
+    pub(crate) async fn ownership(&self, from: NodeId, id: VmId, epoch: u32) -> Result<Ownership> {
+        let vm = self.read(id).await?.ok_or(ReplicaError::UnknownVm)?;
         let (last, owner) = self.jobs.notes.last_owner(&vm);
         if last > epoch && owner != from {
-            return Ok(Standing::Replaced(last));
+            return Ok(Ownership::Replaced(last));
         }
         if last < epoch && vm.node == self.me {
-            self.learn(&vm, Standing::Replaced(epoch)).await?;
+            self.learn(&vm, Ownership::Replaced(epoch)).await?;
         }
         // An older state may have forgotten that this node took over.
         if vm.node == from && (!self.has_disks(id).await? || self.jobs.notes.has_lost(&vm).await?) {
-            return Ok(Standing::Owner);
+            return Ok(Ownership::Owner);
         }
-        Err(refusal("its state has another owner of this VM; if that lasts, see waifuctl doctor"))
+        Err(ReplicaError::OtherOwner.into())
     }
 
     /// Whether this node has disks of the VM that are not those of a move.
     async fn has_disks(&self, vm: VmId) -> Result<bool> {
-        Ok(self.jobs.passages.of(vm).is_none() && !self.jobs.pools.places(vm).await?.is_empty())
+        Ok(self.jobs.moves.of(vm).is_none() && !self.jobs.pools.places(vm).await?.is_empty())
     }
 
     /// Whether this node has disks of the VM, or a move of it to complete.
     async fn has_disks_or_move(&self, vm: VmId) -> Result<bool> {
-        Ok(self.jobs.passages.of(vm).is_some() || self.has_disks(vm).await?)
+        Ok(self.jobs.moves.of(vm).is_some() || self.has_disks(vm).await?)
     }
 
     /// Looks after what is here of another node's VM. Returns whether there is more to come.
     pub(crate) async fn keep(&self, id: VmId, record: Option<&Vm>) -> Result<bool> {
         let jobs = &self.jobs;
-        if jobs.passages.of(id).is_some() {
+        if jobs.moves.of(id).is_some() {
             return Ok(true);
         }
         if let Some(vm) = record {
@@ -65,7 +66,7 @@ impl Migrator {
         self.observations.publish_replica(id, None);
         let Some(replica) = jobs.pools.replica(id).await? else { return Ok(false) };
         let _turn = self.turn(id).await;
-        let has_more = jobs.pools.snapshots(id).await?.iter().any(|snapshot| snapshot.kind == SnapshotKind::Stranded)
+        let has_more = jobs.pools.snapshots(id).await?.iter().any(|snapshot| snapshot.kind == SnapshotKind::LostWrites)
             || self.has_disks_or_move(id).await?;
         let me = self.me;
         let has_ended = jobs.consensus.read(move |view| {
@@ -106,13 +107,13 @@ impl Migrator {
         jobs.sync_state().await?;
         jobs.notes.note_departure(vm.id).await?;
         let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == self.me);
-        let saved = if replica.is_some() { jobs.strand_if_whole(vm).await? } else { None };
+        let saved = if replica.is_some() { jobs.save_lost_writes_if_whole(vm).await? } else { None };
         self.reconciler.release_address(vm.id, vm.ip).await?;
         self.remove_guest(vm.id).await?;
         match (replica, saved) {
             (Some(replica), Some(saved)) => Ok(jobs.pools.step_back(vm.id, &saved, replica.id).await?),
             (Some(_), None) => Ok(jobs.pools.depart_for_good(vm).await?),
-            (None, _) => Ok(jobs.pools.depart_by_takeover(vm).await?),
+            (None, _) => Ok(jobs.pools.depart_by_failover(vm).await?),
         }
     }
 
@@ -126,24 +127,22 @@ impl Migrator {
         let is_it = |vm: &Vm| {
             vm.node == from && vm.moves.replica.iter().any(|known| (known.id, known.node) == (replica, self.me))
         };
-        let vm = self.caught_up(id, is_it).await?.ok_or_else(|| refusal("its state lacks this replica"))?;
-        self.jobs.replicas.attend(id);
+        let vm = self.caught_up(id, is_it).await?.ok_or(ReplicaError::Unknown)?;
+        self.jobs.replicas.wake(id);
         self.cleared_up(id, None).await?;
         // The VM was deleted after a failover and undeleted: this node has set its lost writes aside meanwhile.
         self.jobs.pools.take_back(id).await?;
         self.step_down(&vm).await?;
         let _turn = self.turn(id).await;
         if self.has_disks_or_move(id).await? {
-            return Err(refusal(
-                "it still has disks of this VM; if that lasts, an older state was put back: waifuctl adopt",
-            ));
+            return Err(ReplicaError::HasDisks.into());
         }
         let interrupt = CancellationToken::new();
         self.jobs.queue(id).state().interrupt = interrupt.clone();
         tokio::select! {
             biased;
-            () = interrupt.cancelled() => Err(refusal("a failover was asked for")),
-            () = self.parts_change(id, Some(&vm)) => Err(refusal("the replica has changed")),
+            () = interrupt.cancelled() => Err(ReplicaError::Failover.into()),
+            () = self.parts_change(id, Some(&vm)) => Err(ReplicaError::Changed.into()),
             done = work(&vm) => done,
         }
     }
@@ -151,7 +150,7 @@ impl Migrator {
     pub(crate) async fn hand_in(&self, from: NodeId, of @ (id, _): (VmId, TaskId), wire: &mut Wire) -> Result<()> {
         let work = async |_: &Vm| {
             let all = self.jobs.pools.snapshots(id).await?;
-            let has_some = all.iter().any(|snapshot| snapshot.kind == SnapshotKind::Stranded && !snapshot.incomplete);
+            let has_some = all.iter().any(|snapshot| snapshot.kind == SnapshotKind::LostWrites && !snapshot.incomplete);
             wire.answer(has_some).await?;
             if has_some {
                 let line = std::mem::replace(&mut wire.0, Box::new(tokio::io::empty()));
@@ -208,19 +207,19 @@ impl Migrator {
             true => {
                 jobs.queue(vm.id).state().interrupt.cancel();
                 let turn = timeout(FREE_WITHIN, self.turn(vm.id)).await;
-                Some(turn.map_err(|_| refusal("the VM is moving here; cancel that, or wait for it"))?)
+                Some(turn.map_err(|_| ReplicaError::MovingHere)?)
             }
             false => None,
         };
-        if self.has_disks(vm.id).await? || jobs.passages.of(vm.id).is_some_and(|passage| !passage.is_incoming) {
-            return Err(refusal("this node has not become its replica yet; if that lasts, see waifuctl doctor"));
+        if self.has_disks(vm.id).await? || jobs.moves.of(vm.id).is_some_and(|note| !note.is_incoming) {
+            return Err(ReplicaError::StillOwner.into());
         }
         let all = jobs.pools.complete_snapshots(vm.id).await?;
         let Some(point) = Snapshot::newest_point(&all) else { return Ok(None) };
         if let (true, SnapshotKind::Point { epoch, comparisons, .. }) = (claim, point.kind) {
             let kind = SnapshotKind::Point { epoch, comparisons, claimed: Some(vm.generation) };
             jobs.pools.describe(vm.id, &Snapshot { kind, ..point.clone() }).await?;
-            jobs.ownership.set(vm.id, Standing::Owner);
+            jobs.ownership.set(vm.id, Ownership::Owner);
         }
         Ok(Some(Point { snapshot: point.id, at: point.at, disks: point.disks.clone() }))
     }

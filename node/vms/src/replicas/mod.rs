@@ -2,12 +2,15 @@
 //!
 //! ```text
 //!   owner (rounds):   am I still the owner? ─► take a point ─► send ─► compare ─► delete the point before it
-//!   replica (keeper):  answer ─► hand in what a failover has stranded ─► take ─► merge ─► publish its moment
+//!   replica (keeper):  answer ─► hand in the writes that a failover has lost ─► take ─► merge ─► publish its moment
 //! ```
 
+mod error;
 mod keeper;
+mod lost_writes;
 mod rounds;
-mod stranding;
+
+pub use error::ReplicaError;
 
 use crate::{
     jobs::{JobError, Result},
@@ -43,7 +46,7 @@ impl Migrator {
         let search = periodic.work("replica search", LOOK_EVERY).run(async move || {
             let with_snapshots = jobs.pools.inventory().await?.into_iter().filter(|item| item.which.is_none());
             let found: BTreeSet<_> = with_snapshots.map(|item| item.vm).filter(|vm| !jobs.has_seen(*vm)).collect();
-            found.into_iter().for_each(|vm| jobs.replicas.attend(vm));
+            found.into_iter().for_each(|vm| jobs.replicas.wake(vm));
             Ok(Next::Interval)
         });
         tokio::join!(search, self.jobs.replicas.serve(|vm| Arc::clone(self).follow_replica(vm)));
@@ -101,7 +104,7 @@ impl Migrator {
             self.jobs.queue(id).need_upkeep();
             return Ok(None);
         };
-        let is_busy = vm.moves.current.is_some() || !self.jobs.has_seen(id) || self.jobs.passages.of(id).is_some();
+        let is_busy = vm.moves.current.is_some() || !self.jobs.has_seen(id) || self.jobs.moves.of(id).is_some();
         if is_busy && self.jobs.ownership.of(id).is_some() {
             return Ok(Some(AGAIN));
         }
@@ -130,5 +133,5 @@ impl Migrator {
 }
 
 fn named(error: JobError, replica: &Replica) -> JobError {
-    JobError::Migration(crate::moves::link::explain(&error, &replica.name))
+    ReplicaError::Round { node: replica.name.clone(), cause: Box::new(error) }.into()
 }

@@ -1,8 +1,9 @@
 //! The owner's part for a replica. It needs no quorum, and stores nothing but its points: each round asks the replica what
 //! it has. A point is deleted only after the replica has answered that it has a newer one.
 
+use super::ReplicaError;
 use crate::{
-    failover::ownership::Standing,
+    failover::ownership::Ownership,
     jobs::{
         JobError, Result,
         queue::{Job, Work},
@@ -45,18 +46,18 @@ impl Migrator {
         let link = self.links.connect(replica.node).await.map_err(VolumeError::Link)?;
         let (last, owner) = self.jobs.notes.last_owner(vm);
         let epoch = if owner == self.me { last } else { vm.moves.epoch };
-        let standing = link::open(&*link).await?.ask(&Request::Standing(vm.id, epoch)).await?;
-        self.learn(vm, standing).await?;
-        match standing {
-            Standing::Owner => Ok(link),
-            Standing::Replaced(_) => Err(JobError::Migration(format!("{} has taken the VM over", replica.name))),
+        let ownership = link::open(&*link).await?.ask(&Request::Ownership(vm.id, epoch)).await?;
+        self.learn(vm, ownership).await?;
+        match ownership {
+            Ownership::Owner => Ok(link),
+            Ownership::Replaced(_) => Err(ReplicaError::Replaced(replica.name.clone()).into()),
         }
     }
 
     /// A guest that was replaced is destroyed at once, because it has the address of the new one.
-    pub(crate) async fn learn(&self, vm: &Vm, standing: Standing) -> Result<()> {
-        self.jobs.ownership.set(vm.id, standing);
-        if standing != Standing::Owner {
+    pub(crate) async fn learn(&self, vm: &Vm, ownership: Ownership) -> Result<()> {
+        self.jobs.ownership.set(vm.id, ownership);
+        if ownership != Ownership::Owner {
             self.jobs.hypervisor.force_stop(vm.id).await?;
         }
         Ok(())
@@ -114,9 +115,7 @@ impl Migrator {
             // Upkeep tries again, and reports it.
             tracing::debug!(vm = %id, error = chain(&error), "could not merge after a round");
         }
-        handed_in.map_err(|error| {
-            JobError::Migration(format!("what it had before the failover did not arrive: {}", chain(&error)))
-        })?;
+        handed_in.map_err(ReplicaError::LostWrites)?;
         // The point of an interrupted round may be older than a request to compare.
         let is_done = is_equal && comparisons(&point) == replica.comparisons;
         Ok(if is_done { SystemClock.now().since(point.at) } else { Duration::MAX })

@@ -21,7 +21,7 @@ pub fn simulated_time() -> Option<Timestamp> {
     Some(now()).filter(|now| now.0 != 0)
 }
 
-pub(crate) fn take_over() {
+pub(crate) fn simulate() {
     NOW.store(BEGAN, Ordering::SeqCst);
 }
 

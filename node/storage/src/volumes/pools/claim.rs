@@ -61,12 +61,12 @@ pub(super) struct Claim {
     /// The default pool, which has the records of deleted and moved VMs.
     pub(super) home: PathBuf,
     /// The last decision to use the pool, with its time and the mark.
-    pub(super) decided: Mutex<Option<(Instant, String, Standing)>>,
+    pub(super) decided: Mutex<Option<(Instant, String, Sharing)>>,
 }
 
 /// Each text says who else uses the pool, and the remedy.
 #[derive(Debug, Clone)]
-pub(super) enum Standing {
+pub(super) enum Sharing {
     Alone,
     Shared(String),
     Foreign(String),
@@ -112,14 +112,14 @@ impl WatchedPool {
     }
 
     /// `is_known`: whether this node has noted the pool's id.
-    pub(super) async fn claim(&self, found: &Examined, is_known: bool) -> Result<Standing> {
-        let Some(claim) = &self.claim else { return Ok(Standing::Alone) };
+    pub(super) async fn claim(&self, found: &Examined, is_known: bool) -> Result<Sharing> {
+        let Some(claim) = &self.claim else { return Ok(Sharing::Alone) };
         let last = lock(&claim.decided).take().filter(|(at, mark, _)| *mark == found.mark && at.elapsed() < HOLDS_FOR);
-        if let Some((.., standing)) = last.clone() {
+        if let Some((.., sharing)) = last.clone() {
             *lock(&claim.decided) = last;
-            return Ok(standing);
+            return Ok(sharing);
         }
-        let Some(marked) = marks::parse(&found.mark) else { return Ok(Standing::Foreign(self.refuse(claim, &[]))) };
+        let Some(marked) = marks::parse(&found.mark) else { return Ok(Sharing::Foreign(self.refuse(claim, &[]))) };
         let past = self.past(claim, &marked, is_known).await?;
         let (me, others) = match claim.applicant.judge(marked, &past, self.recorded(claim, &found.id).await?) {
             Verdict::Use(me, others) => (me, others),
@@ -127,9 +127,9 @@ impl WatchedPool {
             Verdict::Inherit(mut others) => {
                 self.note_past(Past::Contested).await?;
                 others.push(claim.applicant.me.clone());
-                return Ok(Standing::Foreign(self.refuse(claim, &others)));
+                return Ok(Sharing::Foreign(self.refuse(claim, &others)));
             }
-            Verdict::Leave(users) => return Ok(Standing::Foreign(self.refuse(claim, &users))),
+            Verdict::Leave(users) => return Ok(Sharing::Foreign(self.refuse(claim, &users))),
         };
         self.divide(claim, &others).await?;
         let mark = marks::text(others.iter().chain([&me]));
@@ -141,9 +141,9 @@ impl WatchedPool {
             }
             written => written.map(|()| mark)?,
         };
-        let standing = if others.is_empty() { Standing::Alone } else { Standing::Shared(self.warn(claim, &others)) };
-        *lock(&claim.decided) = Some((Instant::now(), mark, standing.clone()));
-        Ok(standing)
+        let sharing = if others.is_empty() { Sharing::Alone } else { Sharing::Shared(self.warn(claim, &others)) };
+        *lock(&claim.decided) = Some((Instant::now(), mark, sharing.clone()));
+        Ok(sharing)
     }
 
     async fn past(&self, claim: &Claim, marked: &[User], is_known: bool) -> Result<Past> {

@@ -89,7 +89,7 @@ impl Pools {
 
     /// Sets aside all that a VM has in this node's own pools, if it was or is on Ceph and another node has taken it over.
     /// Its images there may still be named for this node, and must stay as they are.
-    pub async fn depart_by_takeover(&self, vm: &Vm) -> Result<()> {
+    pub async fn depart_by_failover(&self, vm: &Vm) -> Result<()> {
         let was_shared = self.places(vm.id).await?.values().all(|pool| self.is_shared(pool));
         if !was_shared && !self.has_former_disks(vm).await? {
             return Ok(());
@@ -135,7 +135,8 @@ impl Pools {
         on_thread(&self.records, move |records| records.forget_all(vm)).await
     }
 
-    /// Gives the id of no VM to the disks outside the pools, and to all others but `moved`.
+    /// Turns the disks that do not move with a VM into unclaimed ones: those outside the pools, and all that are not in `moved`.
+    /// Each is renamed to a new random id, because all that still has the VM's id is set aside and expires.
     pub async fn leave_others(&self, vm: VmId, moved: &[Which]) -> Result<()> {
         self.check(vm, &self.places(vm).await?.into_values().collect()).await?;
         self.drop_copies(vm).await?;

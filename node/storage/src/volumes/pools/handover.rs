@@ -26,7 +26,7 @@ pub enum DomainNote {
     /// The XML of the domain that the VM takes over.
     Original,
     /// That domain is gone, and the VM has its disks.
-    TakenOver,
+    Imported,
     /// The XML of the plain domain that the VM becomes.
     Plain,
     /// That domain has the disks.
@@ -37,7 +37,7 @@ impl DomainNote {
     pub(in crate::volumes) const fn ending(self) -> &'static str {
         match self {
             Self::Original => ".original.xml",
-            Self::TakenOver => ".taken-over",
+            Self::Imported => ".taken-over",
             Self::Plain => ".plain.xml",
             Self::Released => ".released",
         }
@@ -62,7 +62,7 @@ impl Pools {
     }
 
     /// Makes a user's disk a disk of `vm`, unless the VM has that one already.
-    pub async fn take_over(&self, vm: VmId, which: &Which, disk: &UserDisk) -> Result<()> {
+    pub async fn import_in_place(&self, vm: VmId, which: &Which, disk: &UserDisk) -> Result<()> {
         if let Some((pool, _)) = self.search(vm, which).await? {
             return self.note_place(vm, which, &pool).await;
         }

@@ -88,7 +88,7 @@ impl Pools {
     /// Sends the VM's new owner the snapshots that only this node has. They are manual ones there.
     pub async fn hand_in(&self, vm: VmId, sender: &mut Sender) -> Result<()> {
         let (mut theirs, mut lost) = (sender.holdings().await?, self.snapshots(vm).await?);
-        lost.retain(|snapshot| snapshot.kind == SnapshotKind::Stranded && !snapshot.incomplete);
+        lost.retain(|snapshot| snapshot.kind == SnapshotKind::LostWrites && !snapshot.incomplete);
         for snapshot in &mut lost {
             snapshot.kind = SnapshotKind::Manual;
             if theirs.complete.iter().any(|other| other.name == snapshot.name && other.id != snapshot.id) {
@@ -174,7 +174,7 @@ impl Pools {
     pub(super) async fn delete_unneeded(&self, vm: VmId, id: SnapshotId) -> Result<()> {
         let all = self.snapshots(vm).await?;
         let is_needed = |snapshot: &Snapshot| {
-            matches!(snapshot.kind, SnapshotKind::Stranded | SnapshotKind::Point { claimed: Some(_), .. })
+            matches!(snapshot.kind, SnapshotKind::LostWrites | SnapshotKind::Point { claimed: Some(_), .. })
                 || Snapshot::newest_point(&all) == Some(snapshot)
         };
         if all.iter().any(|snapshot| snapshot.id == id && is_needed(snapshot)) {

@@ -2,7 +2,7 @@
 
 use super::{Pools, snapshots::variables_of};
 use crate::volumes::{
-    CephAccess, Danger, Tenure, VolumeError, Which,
+    CephAccess, Danger, ImageOwnership, VolumeError, Which,
     pool::Pool as _,
     rbd::RbdPool,
     work::{Result, on_thread},
@@ -31,7 +31,7 @@ const TRIED_WITHIN: Duration = Duration::from_secs(5);
 
 /// What Ceph says about a VM of another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sighting {
+pub struct CephStatus {
     /// The highest epoch that its images have had.
     pub epoch: u32,
     /// The addresses of the clients that have its disks open.
@@ -102,12 +102,12 @@ impl Pools {
     }
 
     /// None if the VM has no disks in shared pools.
-    pub async fn tenure(&self, vm: &Vm) -> Result<Option<Tenure>> {
+    pub async fn image_ownership(&self, vm: &Vm) -> Result<Option<ImageOwnership>> {
         let (disks, mut worst) = (Which::of(&DiskSet::of(vm)), None);
         for (_, pool) in self.shared_of(vm).await? {
             // A restore that the old node has not carried out leaves it with other disks than the record.
             let is_meant = |which: &Which| which.name().is_none() || disks.contains(which);
-            worst = worst.max(Some(pool.tenure(vm.id, vm.moves.epoch, is_meant).await?));
+            worst = worst.max(Some(pool.image_ownership(vm.id, vm.moves.epoch, is_meant).await?));
         }
         Ok(worst)
     }
@@ -241,8 +241,8 @@ impl Pools {
     }
 
     /// What a failover of another node's VM to this one would find.
-    pub async fn sight(&self, vm: &Vm) -> Result<Sighting> {
-        let mut found = Sighting { is_whole: true, ..Sighting::default() };
+    pub async fn ceph_status(&self, vm: &Vm) -> Result<CephStatus> {
+        let mut found = CephStatus { is_whole: true, ..CephStatus::default() };
         for name in pools_of(vm) {
             let pool = self.pool(&name).await?.shared();
             let pool =

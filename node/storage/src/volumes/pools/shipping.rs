@@ -26,7 +26,7 @@ use waifud_model::{
 
 /// What a move of a VM would have to take along.
 #[derive(Debug, Default)]
-pub struct Cargo {
+pub struct Payload {
     /// The pools with its disks or snapshots. What is outside the pools has no kind.
     pub kinds: BTreeMap<PoolName, Option<PoolKind>>,
     /// The space that its disks take in each pool, and that which only its snapshots take.
@@ -62,14 +62,14 @@ impl Pools {
         self.pool(pool).await?.pack(vm, &here, snapshots).await
     }
 
-    /// [`Self::cargo`] without the sizes, which need a look at all VMs.
-    pub async fn outline(&self, vm: VmId, disks: &DiskSet) -> Result<Cargo> {
+    /// [`Self::payload`] without the sizes, which need a look at all VMs.
+    pub async fn outline(&self, vm: VmId, disks: &DiskSet) -> Result<Payload> {
         let (disks, snapshots) = self.belongings(vm, disks).await?;
         let lasting = snapshots.iter().filter(|snapshot| snapshot.is_lasting());
-        let mut cargo = Cargo {
+        let mut payload = Payload {
             snapshots: lasting.count(),
             has_points: snapshots.iter().any(Snapshot::is_point),
-            ..Cargo::default()
+            ..Payload::default()
         };
         let parts = snapshots.iter().flat_map(|snapshot| Which::all(&snapshot.disks)).map(|(_, pool, _)| pool);
         for pool in parts.chain(disks.iter().map(|(_, pool, _)| pool.clone())).collect::<BTreeSet<_>>() {
@@ -77,27 +77,27 @@ impl Pools {
             if kind == Some(PoolKind::Dir)
                 && let Packed::Files(files) = self.pack(vm, &pool, &disks, &snapshots).await?
             {
-                cargo.images.extend(files.images().cloned());
+                payload.images.extend(files.images().cloned());
             }
-            cargo.kinds.insert(pool, kind);
+            payload.kinds.insert(pool, kind);
         }
-        Ok(cargo)
+        Ok(payload)
     }
 
-    pub async fn cargo(&self, vm: VmId, disks: &DiskSet) -> Result<Cargo> {
+    pub async fn payload(&self, vm: VmId, disks: &DiskSet) -> Result<Payload> {
         self.measure(vm).await?;
-        let (mut cargo, disks) = (self.outline(vm, disks).await?, Which::of(disks));
+        let (mut payload, disks) = (self.outline(vm, disks).await?, Which::of(disks));
         for item in self.inventory().await?.into_iter().filter(|item| item.vm == vm) {
             let sums = match &item.which {
-                None if cargo.snapshots == 0 && !cargo.has_points => continue,
-                None => &mut cargo.snapshot_bytes,
-                Some(which) if disks.contains(which) => &mut cargo.disk_bytes,
+                None if payload.snapshots == 0 && !payload.has_points => continue,
+                None => &mut payload.snapshot_bytes,
+                Some(which) if disks.contains(which) => &mut payload.disk_bytes,
                 Some(_) => continue,
             };
             let sum = sums.entry(item.pool).or_default();
             *sum = *sum + item.size;
         }
-        Ok(cargo)
+        Ok(payload)
     }
 
     /// Sends what a stage can, with the guest's UEFI variables. Returns the target's volume for each path of a disk or
@@ -182,7 +182,7 @@ impl Pools {
 
     /// Sends the UEFI variables of these owners, and the notes of an imported VM's domain.
     pub(super) async fn send_notes(&self, vm: VmId, owners: Vec<String>, sender: &mut Sender) -> Result<()> {
-        let of_domain = [DomainNote::Original, DomainNote::TakenOver].map(|note| format!("{vm}{}", note.ending()));
+        let of_domain = [DomainNote::Original, DomainNote::Imported].map(|note| format!("{vm}{}", note.ending()));
         for name in owners.into_iter().map(|owner| format!("{owner}.uefi")).chain(of_domain) {
             let file = name.clone();
             if let Some(bytes) = on_thread(&self.records, move |records| records.read(&file)).await? {

@@ -1,6 +1,6 @@
 //! Decides whether a pool can be used: whether it has its id, whose it is, and how much room is left.
 
-use super::claim::{Claim, Standing};
+use super::claim::{Claim, Sharing};
 use crate::{
     room::Room,
     volumes::{
@@ -186,9 +186,9 @@ impl WatchedPool {
             );
         };
         let shared = match self.claim(&found, known.is_some()).await? {
-            Standing::Alone => None,
-            Standing::Shared(with) => Some(with),
-            Standing::Foreign(why) => return Ok(self.unavailable(why)),
+            Sharing::Alone => None,
+            Sharing::Shared(with) => Some(with),
+            Sharing::Foreign(why) => return Ok(self.unavailable(why)),
         };
         let is_shared = shared.is_some();
         let Examined { id, room, warning, without_quota, is_stuck, .. } = found;

@@ -1,11 +1,11 @@
 //! Makes sure that only one guest can write to the images of a VM, without the help of its old node.
 //!
 //! It takes three things: the epoch and the node in the images' names, a register of the Ceph clients that guests have, and
-//! entries in Ceph's blocklist. A start registers its clients and then checks the names. A takeover changes the names and
+//! entries in Ceph's blocklist. A start registers its clients and then checks the names. A failover changes the names and
 //! then reads the register. So one of the two always sees the other.
 //!
 //! ```text
-//!   takeover:  block the old clients ─► rename ─┐
+//!   failover:  block the old clients ─► rename ─┐
 //!   start:                                      └► block them again, read that back ─► start paused ─► register ─► check ─► resume
 //! ```
 //!
@@ -13,7 +13,7 @@
 //!
 //! ```text
 //!   client <epoch> <node> <address>   a client that a guest has or had
-//!   epoch <epoch>                     a takeover has begun
+//!   epoch <epoch>                     a failover has begun
 //!   note <epoch> <name>               what another node needs besides the images
 //! ```
 
@@ -42,7 +42,7 @@ const YEAR_MS: u64 = 31_556_952_000;
 
 /// What the names of a VM's images say to a node that takes itself for its owner. The worst comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tenure {
+pub enum ImageOwnership {
     Held,
     /// They are still named for the node that a failover has replaced.
     Takeable,
@@ -75,20 +75,20 @@ fn clients_in(register: &[Entry], epoch: u32) -> Vec<(NodeId, String)> {
 
 impl RbdPool {
     /// By the last list. `is_meant` chooses the disks.
-    pub(in crate::volumes) async fn tenure(
+    pub(in crate::volumes) async fn image_ownership(
         &self,
         vm: VmId,
         epoch: u32,
         is_meant: impl Fn(&Which) -> bool,
-    ) -> Result<Tenure> {
+    ) -> Result<ImageOwnership> {
         self.expect(vm, epoch);
         let disks = self.live(vm).await?.into_iter().filter(|image| image.disk().is_some_and(|which| is_meant(&which)));
-        let tenures = disks.filter(|image| image.node != self.node).map(|image| match image.epoch.cmp(&epoch) {
-            std::cmp::Ordering::Less => Tenure::Takeable,
-            std::cmp::Ordering::Equal => Tenure::Lent,
-            std::cmp::Ordering::Greater => Tenure::Lost,
+        let ownerships = disks.filter(|image| image.node != self.node).map(|image| match image.epoch.cmp(&epoch) {
+            std::cmp::Ordering::Less => ImageOwnership::Takeable,
+            std::cmp::Ordering::Equal => ImageOwnership::Lent,
+            std::cmp::Ordering::Greater => ImageOwnership::Lost,
         });
-        Ok(tenures.max().unwrap_or(Tenure::Held))
+        Ok(ownerships.max().unwrap_or(ImageOwnership::Held))
     }
 
     /// New images of the VM get this epoch.
@@ -363,7 +363,7 @@ impl RbdPool {
             .collect()
     }
 
-    /// Fails if a takeover for a later epoch has begun.
+    /// Fails if a failover for a later epoch has begun.
     async fn register_up_to(&self, vm: VmId, epoch: u32) -> Result<Vec<Entry>> {
         let register = self.entries(vm).await?;
         let is_replaced = register.iter().any(|entry| entry.epoch > epoch);

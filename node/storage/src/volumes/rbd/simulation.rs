@@ -4,7 +4,7 @@
 //! because Ceph has no command that could exclude it: a `blocklist rm` so late that it removes the next node's entry.
 
 use super::{
-    CephAccess, RbdPool, Tenure,
+    CephAccess, ImageOwnership, RbdPool,
     client::{Client, failed},
     names::{Image, LIVE, content_of},
 };
@@ -31,7 +31,7 @@ enum Bug {
     NoSecondRead,
     NoReadBack,
     MoveWithoutRename,
-    TwoTakeoversAtOnce,
+    TwoFailoversAtOnce,
 }
 
 /// Its number is its address.
@@ -203,14 +203,14 @@ impl Host {
     async fn start(&self, pool: &RbdPool, vm: VmId, epoch: u32) -> Result<bool> {
         self.destroy_guest();
         pool.list().await?;
-        if pool.tenure(vm, epoch, |_| true).await? > Tenure::Takeable {
+        if pool.image_ownership(vm, epoch, |_| true).await? > ImageOwnership::Takeable {
             return Ok(false);
         }
-        let is_takeover = pool.has_older(vm, epoch).await?;
-        if is_takeover {
+        let is_failover = pool.has_older(vm, epoch).await?;
+        if is_failover {
             pool.take(vm, epoch).await?;
         }
-        if !is_takeover || self.bug != Some(Bug::NoSecondRead) {
+        if !is_failover || self.bug != Some(Bug::NoSecondRead) {
             pool.fence(vm).await?;
         }
         let images = pool.live(vm).await?.into_iter().map(|image| pool.held(image)).collect::<Result<Vec<_>>>()?;
@@ -280,7 +280,7 @@ async fn story(seed: u64, bug: Option<Bug>) -> Option<String> {
     let (vm, now, mut random) = (VmId::from_random([1; 16]), Instant::now(), StdRng::seed_from_u64(seed));
     let id =
         |host: usize| NodeId::from_random(if bug == Some(Bug::MoveWithoutRename) { host % 3 } else { host } as u64 + 1);
-    let (is_moved, takeovers) = (random.random_ratio(1, 3), random.random_range(0..=2));
+    let (is_moved, failovers) = (random.random_ratio(1, 3), random.random_range(0..=2));
     let ceph = Arc::new(Mutex::new(Ceph {
         random,
         has_faults: true,
@@ -314,16 +314,16 @@ async fn story(seed: u64, bug: Option<Bug>) -> Option<String> {
             run(0, 0).await;
         }
     };
-    let take_over = async |host: usize| {
-        if host <= takeovers {
+    let fail_over = async |host: usize| {
+        if host <= failovers {
             let delay = Duration::from_secs(lock(&ceph).random.random_range(0..200));
             sleep(delay).await;
-            let epoch = if bug == Some(Bug::TwoTakeoversAtOnce) { 1 } else { lock(&ceph).owner.1 + 1 };
+            let epoch = if bug == Some(Bug::TwoFailoversAtOnce) { 1 } else { lock(&ceph).owner.1 + 1 };
             lock(&ceph).owner = (host, epoch);
             run(host, epoch).await;
         }
     };
-    tokio::join!(first, take_over(1), take_over(2));
+    tokio::join!(first, fail_over(1), fail_over(2));
 
     lock(&ceph).has_faults = false;
     sleep(DAY * 2).await;
@@ -355,7 +355,7 @@ fn replaced_guest_never_writes_and_the_owners_runs() {
 #[test]
 fn planted_bugs_are_found() {
     use Bug::*;
-    for bug in [ResumeBeforeRegister, NoCheckOfNames, NoSecondRead, NoReadBack, MoveWithoutRename, TwoTakeoversAtOnce] {
+    for bug in [ResumeBeforeRegister, NoCheckOfNames, NoSecondRead, NoReadBack, MoveWithoutRename, TwoFailoversAtOnce] {
         assert!(first_violation(3000, Some(bug)).is_some(), "{bug:?} was not found");
     }
 }

@@ -84,7 +84,7 @@ async fn old_owner_hands_in_its_writes_and_becomes_the_replica() {
     first.write(&vm, 1, 1).await;
     round([&first, &second], &vm, 1, ALL).await;
     first.write(&vm, 2, 2).await;
-    first.snapshot_of_kind(&vm, 9, SnapshotKind::Stranded).await.unwrap();
+    first.snapshot_of_kind(&vm, 9, SnapshotKind::LostWrites).await.unwrap();
     first.pools.step_back(vm.id, &Which::of(&DiskSet::of(&vm)), TaskId::from_random(1)).await.unwrap();
     vm.moves.epoch += 1;
     assert_eq!(second.restore(&mut vm, 1).await, [IMAGE, 1, 0, 0]);

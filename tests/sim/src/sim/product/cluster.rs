@@ -47,7 +47,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn create(run: Run) -> Result<Self> {
-        clock::take_over();
+        clock::simulate();
         let (trace, mut rng) = (Trace::new(run.echo), SimRng::new(run.seed));
         let network = Network::new(Fabric::new(rng.fork(), trace.clone()));
         let flaw = run.planted.and_then(Planted::flaw);

@@ -61,7 +61,7 @@ struct Pair {
 }
 
 pub(super) fn play(run: Run) -> Result<Outcome> {
-    clock::take_over();
+    clock::simulate();
     let host = |number| Host::new(number, &run.dir, run.planted.and_then(Planted::flaw));
     let (hosts, mut rng) = ([host(1)?, host(2)?], SimRng::new(run.seed));
     hosts.iter().try_for_each(|host| fs::write(host.dir.join(IMAGE), [1; SECTOR]))?;
@@ -203,9 +203,9 @@ impl Pair {
         let all = self.pools[0].complete_snapshots(self.vm).await?;
         let sent = all.iter().find(|snapshot| snapshot.is_point()).map_or(0, |oldest| oldest.number);
         for later in all.into_iter().filter(|snapshot| snapshot.is_lasting() && snapshot.number > sent) {
-            self.pools[0].describe(self.vm, &Snapshot { kind: SnapshotKind::Stranded, ..later }).await?;
+            self.pools[0].describe(self.vm, &Snapshot { kind: SnapshotKind::LostWrites, ..later }).await?;
         }
-        self.take(SnapshotKind::Stranded).await?;
+        self.take(SnapshotKind::LostWrites).await?;
         self.pools[0].step_back(self.vm, &Which::of(&self.disks), TaskId::from_random(1)).await?;
         self.hosts.reverse();
         self.pools.reverse();
@@ -233,7 +233,7 @@ impl Pair {
     fn round(&mut self, may_crash: bool) -> Result<()> {
         let (vm, kind) = (self.vm, SnapshotKind::Point { epoch: self.epoch, comparisons: 0, claimed: None });
         let list = |pools: &Pools| finish(async { Ok(pools.complete_snapshots(vm).await?) });
-        let has_lost = list(&self.pools[1])?.iter().any(|snapshot| snapshot.kind == SnapshotKind::Stranded);
+        let has_lost = list(&self.pools[1])?.iter().any(|snapshot| snapshot.kind == SnapshotKind::LostWrites);
         if has_lost && !self.transfer(1, may_crash, async |pools, sender| pools.hand_in(vm, sender).await)? {
             return Ok(());
         }

@@ -8,14 +8,14 @@ use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 #[derive(Debug, Default)]
-pub(crate) struct Attention {
+pub(crate) struct WakeSet {
     due: Mutex<BTreeSet<VmId>>,
     added: Notify,
 }
 
-impl Attention {
+impl WakeSet {
     /// If the VM has a task, the next one begins after it.
-    pub(crate) fn attend(&self, vm: VmId) {
+    pub(crate) fn wake(&self, vm: VmId) {
         lock(&self.due).insert(vm);
         self.added.notify_one();
     }

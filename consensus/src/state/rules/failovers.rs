@@ -22,7 +22,7 @@ pub(super) fn may_ask(view: View<'_>, id: VmId, spec: &VmSpec) -> Result<(), Rul
 }
 
 /// Whether a node may take a VM over. `unasked` is the time if no person has asked for it.
-pub(in crate::state) fn may_take_over(
+pub(in crate::state) fn may_fail_over(
     view: View<'_>,
     id: VmId,
     to: NodeId,

@@ -6,9 +6,9 @@ use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _,
 
 impl Jobs {
     /// None if files are lost or damaged, so that the new owner could never get what is left.
-    pub(crate) async fn strand_if_whole(&self, vm: &Vm) -> Result<Option<Vec<Which>>> {
-        let is_broken = |snapshot: &Snapshot| snapshot.kind == SnapshotKind::Stranded && snapshot.incomplete;
-        match self.strand(vm).await {
+    pub(crate) async fn save_lost_writes_if_whole(&self, vm: &Vm) -> Result<Option<Vec<Which>>> {
+        let is_broken = |snapshot: &Snapshot| snapshot.kind == SnapshotKind::LostWrites && snapshot.incomplete;
+        match self.save_lost_writes(vm).await {
             Ok(saved) if !self.pools.snapshots(vm.id).await?.iter().any(is_broken) => Ok(Some(saved)),
             Ok(_) | Err(JobError::Volume(VolumeError::Tree { .. })) => {
                 Ok(self.pools.check_available().await.map(|()| None)?)
@@ -18,12 +18,12 @@ impl Jobs {
     }
 
     /// Returns the disks that are in a snapshot now. The guest is off, and the caller has locked the disks.
-    async fn strand(&self, vm: &Vm) -> Result<Vec<Which>> {
+    async fn save_lost_writes(&self, vm: &Vm) -> Result<Vec<Which>> {
         let all = self.pools.complete_snapshots(vm.id).await?;
         // A point is sent after all that is older.
         let sent = all.iter().find(|snapshot| snapshot.is_point()).map_or(0, |oldest| oldest.number);
         for later in all.iter().filter(|snapshot| snapshot.is_lasting() && snapshot.number > sent) {
-            self.pools.describe(vm.id, &Snapshot { kind: SnapshotKind::Stranded, ..later.clone() }).await?;
+            self.pools.describe(vm.id, &Snapshot { kind: SnapshotKind::LostWrites, ..later.clone() }).await?;
         }
         let here = self.pools.disks(vm.id).await?;
         let Some(mut disks) =
@@ -38,7 +38,7 @@ impl Jobs {
         }
         self.pools.delete_snapshot(vm.id, id).await?;
         disks.data.retain(|disk| here.data.contains_key(&disk.into()));
-        match self.capture(vm.id, Wanted { id, name: None, kind: SnapshotKind::Stranded }.after(&all, disks)?).await {
+        match self.capture(vm.id, Wanted { id, name: None, kind: SnapshotKind::LostWrites }.after(&all, disks)?).await {
             // A damaged disk is a reason for a failover. It stays as an unclaimed one.
             Err(JobError::Volume(
                 error @ (VolumeError::Truncated { .. } | VolumeError::Foreign { .. } | VolumeError::LongChain(_)),

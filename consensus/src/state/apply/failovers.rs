@@ -3,7 +3,7 @@
 use super::{
     super::{
         events::Changes,
-        rules::{self, takeovers as rule},
+        rules::{self, failovers as rule},
         stop::Stop,
     },
     Work, migrations,
@@ -12,20 +12,20 @@ use super::{
 use waifud_model::{
     event::EventKind,
     failover::{Failover, FailoverPolicy},
-    migration::{Moves, TakeOver},
+    migration::{CephFailover, Moves},
     token::Role,
     vm::{Desired, Vm},
 };
 
-pub(super) fn take_over(
+pub(super) fn fail_over(
     work: &mut Work<'_>,
-    &TakeOver { vm: id, to, epoch, by, expect }: &TakeOver,
+    &CephFailover { vm: id, to, epoch, by, expect }: &CephFailover,
 ) -> Result<Vm, Stop> {
     match by {
         FailoverPolicy::Manual => work.caller.at_least(Role::Operator)?,
         FailoverPolicy::Automatic => work.caller.owner(to)?,
     }
-    let mut moving = rule::may_take_over(work.view, id, to, (!by.is_manual()).then_some(work.now), Some(expect))?;
+    let mut moving = rule::may_fail_over(work.view, id, to, (!by.is_manual()).then_some(work.now), Some(expect))?;
     migrations::undo(work, &mut moving, "another node has taken it over")?;
     let before = rules::vms::find(work.view, id)?;
     let [from, target] = [rules::nodes::find(work.view, before.node)?, rules::nodes::find(work.view, to)?];

@@ -2,7 +2,7 @@
 //! the VM has arrived or nothing is left of it. Reconcile keeps away from the VM in between, except on the source of a
 //! move that still runs.
 
-use crate::jobs::{Result, attention::Attention, on_file};
+use crate::jobs::{Result, on_file, wake_set::WakeSet};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use waifud_model::{
 };
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Passage {
+pub struct MoveNote {
     pub(crate) id: TaskId,
     pub is_incoming: bool,
     #[serde(default)]
@@ -45,13 +45,13 @@ pub struct Passage {
 }
 
 #[derive(Debug)]
-pub struct Passages {
+pub struct MoveNotes {
     dir: PathBuf,
-    all: Mutex<BTreeMap<VmId, Passage>>,
-    pub(crate) due: Attention,
+    all: Mutex<BTreeMap<VmId, MoveNote>>,
+    pub(crate) due: WakeSet,
 }
 
-impl Passages {
+impl MoveNotes {
     pub fn open(dir: PathBuf) -> io::Result<Self> {
         let mut all = BTreeMap::new();
         for entry in files::if_exists(fs::read_dir(&dir))?.into_iter().flatten() {
@@ -62,28 +62,28 @@ impl Passages {
                     "it is about a move of VM {vm}. Cancel that through another node (waifuctl migrate {vm} --cancel). If \
                      waifuctl show names another node than this one, end any guest here (virsh destroy {vm}). Then delete the file"
                 );
-                all.extend(files::read_json(&path, &remedy)?.map(|passage| (vm, passage)));
+                all.extend(files::read_json(&path, &remedy)?.map(|note| (vm, note)));
             }
         }
-        let due = Attention::default();
-        all.keys().for_each(|vm| due.attend(*vm));
+        let due = WakeSet::default();
+        all.keys().for_each(|vm| due.wake(*vm));
         Ok(Self { dir, all: Mutex::new(all), due })
     }
 
-    pub fn of(&self, vm: VmId) -> Option<Passage> {
+    pub fn of(&self, vm: VmId) -> Option<MoveNote> {
         lock(&self.all).get(&vm).cloned()
     }
 
-    pub(crate) fn attend(&self, vm: VmId) {
-        self.due.attend(vm);
+    pub(crate) fn wake(&self, vm: VmId) {
+        self.due.wake(vm);
     }
 
-    pub(crate) async fn set(&self, vm: VmId, passage: Passage) -> Result<()> {
-        let (dir, text) = (self.dir.clone(), serde_json::to_vec_pretty(&passage));
+    pub(crate) async fn set(&self, vm: VmId, note: MoveNote) -> Result<()> {
+        let (dir, text) = (self.dir.clone(), serde_json::to_vec_pretty(&note));
         on_file(self.path(vm), move |path| files::private_dir(&dir).and_then(|()| files::replace(path, &text?)))
             .await?;
-        lock(&self.all).insert(vm, passage);
-        self.attend(vm);
+        lock(&self.all).insert(vm, note);
+        self.wake(vm);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use waifud_model::{
     change::VmChange,
     command::Command,
     failover::{FailoverPolicy, FailoverPolicy::*, TRIES},
-    migration::{MigrationCommand, Mode, TakeOver},
+    migration::{CephFailover, MigrationCommand, Mode},
     size::ByteSize,
     storage::{PoolKind, PoolRecord, StorageCommand},
     vm::Vm,
@@ -25,9 +25,15 @@ fn set(failover: FailoverPolicy) -> Command {
     Command::ChangeVm { vm: vm_id(0), change, expect: None }
 }
 
-fn take_over(vm: &Vm, to: u8, by: FailoverPolicy) -> Command {
+fn fail_over(vm: &Vm, to: u8, by: FailoverPolicy) -> Command {
     let to = node_id(to);
-    Command::Migration(MigrationCommand::TakeOver(TakeOver { vm: vm.id, to, epoch: 4, by, expect: vm.generation }))
+    Command::Migration(MigrationCommand::CephFailover(CephFailover {
+        vm: vm.id,
+        to,
+        epoch: 4,
+        by,
+        expect: vm.generation,
+    }))
 }
 
 fn on_ceph(nodes: u8) -> Bench {
@@ -45,7 +51,7 @@ fn on_ceph(nodes: u8) -> Bench {
 }
 
 pub(crate) fn one_of_each() -> Vec<Command> {
-    vec![set_pools(0, "1"), set(Automatic), take_over(&record(&on_ceph(3)), 1, Automatic)]
+    vec![set_pools(0, "1"), set(Automatic), fail_over(&record(&on_ceph(3)), 1, Automatic)]
 }
 
 #[test]
@@ -55,12 +61,12 @@ fn only_the_first_of_two_nodes_takes_over() {
     assert!(bench.refused(Command::RemoveNode { node: node_id(0), force: true }).contains("failover --from-node"));
     bench.done(begin(2, Mode::Restart));
     let before = record(&bench);
-    bench.done(take_over(&before, 1, Manual));
-    bench.refused(take_over(&before, 2, Manual));
+    bench.done(fail_over(&before, 1, Manual));
+    bench.refused(fail_over(&before, 2, Manual));
     let after = record(&bench);
     assert_eq!((after.node, after.moves.epoch, after.moves.current), (node_id(1), 5, None));
     assert!(by(&mut bench, 2, set_pools(2, "another Ceph")));
-    assert!(bench.refused(take_over(&record(&bench), 2, Manual)).contains("does not share"));
+    assert!(bench.refused(fail_over(&record(&bench), 2, Manual)).contains("does not share"));
 }
 
 #[test]
@@ -68,7 +74,7 @@ fn automatic_failover_needs_the_setting_and_has_a_limit() {
     assert!(on_ceph(2).refused(set(Automatic)).contains("--witness"));
     let mut bench = on_ceph(3);
     let try_as = |bench: &mut Bench, node, to| {
-        let command = take_over(&record(bench), to, Automatic);
+        let command = fail_over(&record(bench), to, Automatic);
         by(bench, node, command)
     };
     assert!(!try_as(&mut bench, 1, 1));
@@ -78,5 +84,5 @@ fn automatic_failover_needs_the_setting_and_has_a_limit() {
         assert!(try_as(&mut bench, to, to));
     }
     assert!(!try_as(&mut bench, 0, 0));
-    bench.done(take_over(&record(&bench), 0, Manual));
+    bench.done(fail_over(&record(&bench), 0, Manual));
 }
