@@ -57,7 +57,8 @@ async fn blocking_nodes(
     let (cluster, nodes) = control.consensus.read(|view| Ok((view.cluster()?, view.nodes()?))).await?;
     let level = cluster.ok_or(ControlError::NotInitialised)?.feature_level;
     let next = Some(level + 1).filter(|next| *next <= level::NEWEST);
-    let (observed, now) = (control.observed(), control.clock.now());
+    let observed = control.observed();
+    let now = control.clock.now();
     let found = next.into_iter().flat_map(|next| {
         let observed = &observed;
         nodes.iter().filter_map(move |node| {

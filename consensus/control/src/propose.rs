@@ -80,7 +80,8 @@ impl Author {
         if self.key.origin != Origin::Client {
             return Ok(None);
         }
-        let (actor, key) = (self.actor.clone(), self.key.clone());
+        let actor = self.actor.clone();
+        let key = self.key.clone();
         let reply = consensus
             .read(move |view| view.remembered(&actor, &key))
             .await?
@@ -162,7 +163,8 @@ pub async fn dry_run<T: Send + 'static>(
 /// Turns a reject into a failure, with the names that are visible in the scope. If the names cannot be read, ids are
 /// shown.
 pub async fn rejected(consensus: &Handle, scope: &Scope, reject: Reject) -> ControlError {
-    let (about, scope) = (reject.clone(), scope.clone());
+    let about = reject.clone();
+    let scope = scope.clone();
     let names = consensus.read(move |view| names(view, &scope, &about)).await.unwrap_or_else(|error| {
         let error = &error as &dyn std::error::Error;
         tracing::warn!(error, "the names for a reject could not be read");

@@ -79,7 +79,9 @@ impl FromStr for UsbPlug {
     fn from_str(alias: &str) -> Result<Self, ()> {
         let parse = || {
             let mut numbers = alias.strip_prefix("ua-usb-")?.split('-');
-            let (bus, device, inode) = (numbers.next()?, numbers.next()?, numbers.next()?);
+            let bus = numbers.next()?;
+            let device = numbers.next()?;
+            let inode = numbers.next()?;
             Some(Self { bus: bus.parse().ok()?, device: device.parse().ok()?, inode: inode.parse().ok()? })
         };
         parse().ok_or(())

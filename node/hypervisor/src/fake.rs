@@ -375,7 +375,8 @@ impl Hypervisor for FakeHypervisor {
             Ok((guest.state == DomainState::Running && !guest.ignores_shutdown).then_some(guest.start_count))
         })?;
         if let Some(start_count) = accepted {
-            let (fake, takes) = (self.clone(), lock(&self.world).shutdown_takes);
+            let fake = self.clone();
+            let takes = lock(&self.world).shutdown_takes;
             waifud_tasks::spawn(async move {
                 tokio::time::sleep(takes).await;
                 fake.stop(vm, OffReason::ShutDown, Some(start_count));

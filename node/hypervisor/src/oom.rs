@@ -39,7 +39,8 @@ fn now_us() -> io::Result<u64> {
 /// All records of the log, oldest first.
 fn records() -> io::Result<Vec<String>> {
     let mut log = File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/kmsg")?;
-    let (mut records, mut record) = (Vec::new(), vec![0; RECORD]);
+    let mut records = Vec::new();
+    let mut record = vec![0; RECORD];
     loop {
         match log.read(&mut record) {
             Ok(0) => return Ok(records),

@@ -192,7 +192,8 @@ fn template<'a>(
     let (cpu_model, cpu_features) =
         if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model, spec.extras.nested) };
     let uefi = spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64;
-    let (host_devices, limit) = (HostDevicesXml::of(spec)?, spec.extras.disk_limit);
+    let host_devices = HostDevicesXml::of(spec)?;
+    let limit = spec.extras.disk_limit;
     let disks = spec.disks.iter().map(|extra| Ok(DiskXml::data(vm, extra, spec.disk_bus)?.with_limit(limit)));
     Ok(DomainXml {
         spec,

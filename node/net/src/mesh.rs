@@ -115,7 +115,8 @@ mod tests {
     };
 
     fn node(n: u8, key: Option<u8>) -> Node {
-        let (memory, disk) = (ByteSize::gib(1), ByteSize::gib(1));
+        let memory = ByteSize::gib(1);
+        let disk = ByteSize::gib(1);
         Node {
             pools: Default::default(),
             id: NodeId::from_random(u64::from(n)),

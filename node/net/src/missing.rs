@@ -74,7 +74,8 @@ pub(super) fn on_host(layout: &NetworkLayout, ports: &[Port]) -> io::Result<Vec<
 
 fn bridge(layout: &NetworkLayout) -> io::Result<Option<Missing>> {
     let wanted = (layout.gateway(), layout.subnet.netmask());
-    let (mut exists, mut works) = (false, false);
+    let mut exists = false;
+    let mut works = false;
     for interface in getifaddrs()?.filter(|interface| interface.interface_name == layout.bridge) {
         exists = true;
         let ipv4 = |address: Option<nix::sys::socket::SockaddrStorage>| -> Option<Ipv4Addr> {

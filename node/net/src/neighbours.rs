@@ -53,7 +53,8 @@ fn seen(neighbour: &NeighbourMessage, now: Timestamp) -> Option<SeenGuest> {
     if !matches!(neighbour.header.state, State::Reachable | State::Stale | State::Delay | State::Probe) {
         return None;
     }
-    let (mut ip, mut ago) = (None, None);
+    let mut ip = None;
+    let mut ago = None;
     for attribute in &neighbour.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(address)) => ip = Some(*address),

@@ -105,7 +105,9 @@ async fn read(handle: &Handle) -> Result<Vec<UsedNetwork>, rtnetlink::Error> {
     let mut used = Vec::new();
     let mut routes = handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
     while let Some(route) = routes.try_next().await? {
-        let (mut to, mut via, mut table) = (None, None, u32::from(route.header.table));
+        let mut to = None;
+        let mut via = None;
+        let mut table = u32::from(route.header.table);
         for attribute in route.attributes {
             match attribute {
                 RouteAttribute::Destination(RouteAddress::Inet(address)) => to = Some(address),

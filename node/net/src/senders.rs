@@ -18,7 +18,8 @@ pub async fn lan_senders() -> Result<BTreeMap<Mac, Vec<(IpAddr, Duration)>>, Net
     let objects = listed["nftables"].as_array().into_iter().flatten();
     let elements = objects.filter_map(|object| object["set"]["elem"].as_array()).flatten();
     let read = |element: &Value| {
-        let (pair, left) = (&element["elem"]["val"]["concat"], element["elem"]["expires"].as_u64()?);
+        let pair = &element["elem"]["val"]["concat"];
+        let left = element["elem"]["expires"].as_u64()?;
         let ago = Duration::from_secs(KEPT_S.saturating_sub(left));
         Some((pair[0].as_str()?.parse().ok()?, pair[1].as_str()?.parse().ok()?, ago))
     };

@@ -189,7 +189,8 @@ impl Seen {
     pub(super) fn reservations(&self) -> Vec<Reservation> {
         let hosts = self.ip.iter().flat_map(|ip| &ip.dhcp.host);
         let reservation = |host: &Host| {
-            let (ip, mac) = (host.ip.parse().ok()?, host.mac.parse().ok()?);
+            let ip = host.ip.parse().ok()?;
+            let mac = host.mac.parse().ok()?;
             Some(Reservation { ip, mac })
         };
         let mut found: Vec<_> = hosts.filter_map(reservation).collect();

@@ -51,7 +51,8 @@ struct Examination<'a> {
 struct Rule<'a>(&'a str, Judge, &'a str, u64);
 
 pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -> Result<Found, ControlError> {
-    let (me, judges) = (control.node, open.values().map(|alert| alert.judge).collect::<Vec<_>>());
+    let me = control.node;
+    let judges = open.values().map(|alert| alert.judge).collect::<Vec<_>>();
     let read = control.consensus.read(move |view| {
         let mut gone = Vec::new();
         for judge in judges {
@@ -66,8 +67,9 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     });
     let (nodes, mut own, gone) = read.await?;
     own.retain(|vm| vm.phase == Phase::Live);
-    let (observed, now, status) =
-        (control.observed(), control.clock.now(), control.consensus.status().borrow().clone());
+    let observed = control.observed();
+    let now = control.clock.now();
+    let status = control.consensus.status().borrow().clone();
     let has_quorum = quorum_status::of(&status, &observed, now).quorum;
     let leads = has_quorum && status.role == Role::Leader;
     let is_off = |node: NodeId| node != me && open.contains_key(&Alert::off(node, now).key());
@@ -164,7 +166,8 @@ impl Examination<'_> {
 
     /// Of the nodes that hear each other, the one with the lowest id speaks.
     async fn no_quorum(&mut self, status: &Status) -> Result<(), ControlError> {
-        let (silent, me) = (self.silent(), self.control.node);
+        let silent = self.silent();
+        let me = self.control.node;
         let missing: Vec<_> = silent.iter().filter(|node| status.voters.contains(&node.id)).collect();
         let is_meant = !missing.is_empty() && missing.iter().all(|node| self.quiet.contains(&node.id));
         let speaks = |node: &Node| self.is_alive(node.id) && !self.quiet.contains(&node.id);
@@ -185,8 +188,10 @@ impl Examination<'_> {
     }
 
     fn host(&mut self, own: &[Vm]) {
-        let (control, readings) = (self.control, self.control.doctor.readings());
-        let (me, name) = (Judge::Node(control.node), &control.name);
+        let control = self.control;
+        let readings = self.control.doctor.readings();
+        let me = Judge::Node(control.node);
+        let name = &control.name;
         for DiskSpace { directory, free, size } in &readings.disks {
             let body = format!("{free} of {size} are free. When it is full, guests that write are paused.");
             let subject = format!("{directory} on {name} is almost full");
@@ -220,7 +225,9 @@ impl Examination<'_> {
     }
 
     fn vm(&mut self, vm: &Vm, backups: Option<&BackupStatus>) {
-        let (owner, name, seen) = (Judge::OwnerOf(vm.id), &vm.name, view::vm_status(vm, &self.observed));
+        let owner = Judge::OwnerOf(vm.id);
+        let name = &vm.name;
+        let seen = view::vm_status(vm, &self.observed);
         let show = format!("waifuctl show {name} has the reason.");
         let is_down = (seen.state != VmState::Unknown).then(|| view::is_down(vm, seen.state));
         self.note(Rule("vm_down", owner, "", 10), is_down, format!("VM {name} should run and does not"), &show);
@@ -257,8 +264,8 @@ impl Examination<'_> {
             );
         }
         if let Some(last) = vm.moves.failovers.last() {
-            let (is_new, subject) =
-                (self.now.since(last.at) < FAILOVER_NEW, format!("VM {name} has failed over to {}", self.control.name));
+            let is_new = self.now.since(last.at) < FAILOVER_NEW;
+            let subject = format!("VM {name} has failed over to {}", self.control.name);
             let body = format!("waifuctl history {name} shows which node it has lost.");
             self.note(Rule(FAILOVER, owner, &last.at.0.to_string(), 0), Some(is_new), subject, &body);
         }
@@ -266,8 +273,8 @@ impl Examination<'_> {
 
     fn backup(&mut self, judge: Judge, of: &str, status: Option<&BackupStatus>) {
         let is_overdue = status.is_some_and(|status| status.every.is_some() && status.state != Coverage::Ok.as_str());
-        let (subject, body) =
-            (format!("{of} has no recent, verified backup"), "waifuctl backup status shows the last failure.");
+        let subject = format!("{of} has no recent, verified backup");
+        let body = "waifuctl backup status shows the last failure.";
         self.note(Rule("backup_overdue", judge, "", 360), Some(is_overdue), subject, body);
     }
 }

@@ -53,7 +53,8 @@ impl Watch {
             self.0.insert(key, since);
             since
         };
-        let (mut changes, mut parts) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut changes = Vec::new();
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
         let problems: BTreeMap<_, _> = found.problems.iter().map(|problem| (problem.alert.key(), problem)).collect();
         for (key, Problem { alert, after, body }) in problems.iter().filter(|(key, _)| !open.contains_key(*key)) {
             let alert = Alert { since: since((key.clone(), false)), ..alert.clone() };
@@ -63,7 +64,8 @@ impl Watch {
             }
         }
         for (key, alert) in open.iter().filter(|(key, _)| found.judged.contains(*key) && !problems.contains_key(*key)) {
-            let (ended, is_told) = (since((key.clone(), true)), ![Alert::OFF, FAILOVER].contains(&alert.kind.as_str()));
+            let ended = since((key.clone(), true));
+            let is_told = ![Alert::OFF, FAILOVER].contains(&alert.kind.as_str());
             if is_told && now.since(ended) < WELL_FOR {
                 continue;
             }
@@ -112,9 +114,12 @@ mod tests {
 
     /// Looks once a minute. `!` is so many problems, `.` is well, `?` is unknown, and `r` restarts the node.
     fn messages(count: usize, course: &str) -> Vec<String> {
-        let (mut watch, mut open, mut messages) = (Watch::default(), BTreeMap::new(), Vec::new());
+        let mut watch = Watch::default();
+        let mut open = BTreeMap::new();
+        let mut messages = Vec::new();
         let problem = |part: usize| {
-            let (kind, subject) = ("down".to_owned(), format!("p{part}"));
+            let kind = "down".to_owned();
+            let subject = format!("p{part}");
             let alert = Alert { kind, judge: Judge::Leader, part: part.to_string(), subject, since: Timestamp(0) };
             Problem { alert, after: Duration::from_mins(2), body: "look".to_owned() }
         };

@@ -69,7 +69,9 @@ pub async fn choose(
 
 /// Fails unless this node could take the VM over.
 pub async fn check(control: &Control, scope: &Scope, vm: &Vm, by: FailoverPolicy) -> Result<CephStatus, ControlError> {
-    let (id, me, unasked) = (vm.id, control.node, (!by.is_manual()).then(|| control.clock.now()));
+    let id = vm.id;
+    let me = control.node;
+    let unasked = (!by.is_manual()).then(|| control.clock.now());
     propose::dry_run(&control.consensus, scope, level::THIRD, move |view| view.try_ceph_failover(id, me, unasked))
         .await?;
     control.storage.ceph_status(vm).await.map_err(failure_of(vm))
@@ -190,7 +192,8 @@ async fn judge(control: &Control, vm: &Vm) -> Result<Option<CephStatus>, Control
 
 /// Runs until it is dropped.
 pub async fn maintain(control: Control) {
-    let (mut watched_since, mut found_none) = (control.clock.now(), None);
+    let mut watched_since = control.clock.now();
+    let mut found_none = None;
     let work = control.periodic.work("automatic failover", LOOK_EVERY).run(async move || {
         if !control.consensus.status().borrow().is_led {
             // This node may be the one that is cut off, so it needs some time afterwards to hear the others again.
@@ -264,7 +267,8 @@ pub async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Finding>, Con
         }
     }
     if !own.is_empty() && control.consensus.status().borrow().voters.len() < NODES_MIN {
-        let (seen, remedy) = ("fewer than three nodes vote", "a small machine can be the third: waifud join --witness");
+        let seen = "fewer than three nodes vote";
+        let remedy = "a small machine can be the third: waifud join --witness";
         found.push(Finding::warning(Check::Other, seen, "if the one that votes is lost, no VM fails over", remedy));
     }
     if !own.is_empty() && found.len() == before {

@@ -188,7 +188,8 @@ async fn stay(control: &Control, vm: &Vm, stay: Stay) -> Result<(), ControlError
 
 /// The doctor's finding about a VM of this node that should have left it.
 pub fn finding(vm: &Vm, here: &NodeName, is_evacuated: bool) -> Option<Finding> {
-    let (name, why) = (&vm.name, &vm.moves.stays.as_ref()?.why);
+    let name = &vm.name;
+    let why = &vm.moves.stays.as_ref()?.why;
     let (seen, again) = match &vm.moves.home {
         Some(home) if !is_evacuated => {
             (format!("{name} does not return to {}: {why}", home.name), format!("restore {}", home.name))

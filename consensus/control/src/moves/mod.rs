@@ -78,11 +78,13 @@ pub async fn plan(
     let mut failed =
         MigrationPlan { to: None, ..described(control, vm, &migration, String::new(), &Survey::default()) };
     while let Some((candidate, reason)) = next_candidate(vm, &request, &mut candidates) {
-        let (name, id) = (&candidate.name, vm.id);
+        let name = &candidate.name;
+        let id = vm.id;
         let rejections = placement::obstacles(&request, &candidate);
         let mut found: Vec<_> =
             rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
-        (migration.to, migration.to_name) = (candidate.id, name.clone());
+        migration.to = candidate.id;
+        migration.to_name = name.clone();
         let unaware = unaware_sharer(control, vm, candidate.id).await?;
         let lacks_libvirt = candidate.alive && !candidate.has_libvirt;
         found.extend(lacks_libvirt.then(|| (format!("{name} {NO_LIBVIRT}"), format!("start libvirt on {name}"))));

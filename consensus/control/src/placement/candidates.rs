@@ -205,7 +205,8 @@ fn count_at_level(candidates: &mut [Candidate], feature_level: u32, starts: bool
     for Candidate { capacity, reserved, .. } in candidates {
         reserved.memory = reserved.memory + QEMU_MEMORY;
         if !starts {
-            (reserved.cpus, capacity.cpus) = (0, u32::MAX);
+            reserved.cpus = 0;
+            capacity.cpus = u32::MAX;
         }
     }
 }

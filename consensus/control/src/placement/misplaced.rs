@@ -59,7 +59,8 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
         let members: Vec<_> = members.map(|vm| vm.name.as_str()).collect();
         for vm in spread.iter().filter(|_| members.len() > 1) {
             if let Some(node) = better_node(control, vm, members.len() - 1).await? {
-                let (name, members) = (&vm.name, members.join(", "));
+                let name = &vm.name;
+                let members = members.join(", ");
                 let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
                 found.push(Finding::warning(
                     Check::Other,
@@ -90,7 +91,8 @@ async fn better_node(control: &Control, vm: &Vm, others: usize) -> Result<Option
 }
 
 fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
-    let (name, label) = (&vm.name, vm.spec.node_labels.missing_in(&here.labels)?);
+    let name = &vm.name;
+    let label = vm.spec.node_labels.missing_in(&here.labels)?;
     Some(Finding::warning(
         Check::Other,
         format!("{name} needs a node with the label {label}, which this one lacks"),
@@ -103,7 +105,8 @@ fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
 }
 
 fn lacks_own_label(vm: &Vm) -> Option<Finding> {
-    let (name, key) = (&vm.name, &vm.spec.spread);
+    let name = &vm.name;
+    let key = &vm.spec.spread;
     (!key.is_empty() && vm.spec.labels.get(key).is_none()).then(|| {
         Finding::warning(
             Check::Other,
@@ -116,7 +119,9 @@ fn lacks_own_label(vm: &Vm) -> Option<Finding> {
 
 /// The doctor's finding about a VM of this node whose replica does not protect it as promised.
 fn replica_finding(control: &Control, vm: &Vm) -> Option<Finding> {
-    let (name, replica, now) = (&vm.name, view::replica(vm, &control.observed())?, control.clock.now());
+    let name = &vm.name;
+    let replica = view::replica(vm, &control.observed())?;
+    let now = control.clock.now();
     let problem = control.storage.replica_problem(vm.id);
     let (seen, effect) = match replica.at.zip(replica.stale_at) {
         None => ("has no complete copy that is known here".to_owned(), "a failover may be impossible"),

@@ -176,7 +176,8 @@ pub(super) async fn release(control: &Control, id: TaskId) -> Result<(), Control
 
 /// True if a claim that has ended was neither cancelled nor deleted with its template.
 async fn was_replaced(control: &Control, claim: &Claim) -> Result<bool, ControlError> {
-    let (id, name) = (claim.id, claim.job.template.clone());
+    let id = claim.id;
+    let name = claim.job.template.clone();
     let read = control.consensus.read(move |view| {
         Ok(!view.was_cancelled(id)? && (view.claim(&name)?.is_some() || view.newest_version(&name)?.is_some()))
     });
@@ -259,7 +260,8 @@ impl Drop for ClaimGuard {
     fn drop(&mut self) {
         self.control.downloads.report(self.id, None);
         if !self.has_ended {
-            let (control, id) = (self.control.clone(), self.id);
+            let control = self.control.clone();
+            let id = self.id;
             waifud_tasks::spawn(async move {
                 if let Err(failure) = release(&control, id).await {
                     tracing::info!(%id, %failure, "could not release a download; a node will take it over");

@@ -31,7 +31,8 @@ pub(super) async fn is_present(control: &Control, claim: &Claim) -> Result<bool,
 
 /// True if this node is the next live host after `holder`, in the order of their ids.
 pub(super) async fn is_successor(control: &Control, holder: NodeId) -> Result<bool, ControlError> {
-    let (hosts, observed) = (control.consensus.read(|view| view.hosts()).await?, control.observed());
+    let hosts = control.consensus.read(|view| view.hosts()).await?;
+    let observed = control.observed();
     let live = hosts.iter().map(|host| host.id).filter(|host| observed.takes_part(*host));
     Ok(live.min_by_key(|host| (*host <= holder, *host)) == Some(control.node))
 }

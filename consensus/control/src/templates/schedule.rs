@@ -52,7 +52,8 @@ async fn round(control: &Control, due: &mut BTreeMap<TemplateName, Instant>) -> 
 
 /// Deletes the old versions that have become unused since the last version was added.
 async fn expire(control: &Control, template: &TemplateName) -> Result<(), ControlError> {
-    let (name, now) = (template.clone(), control.clock.now());
+    let name = template.clone();
+    let now = control.clock.now();
     if !control.consensus.read(move |view| view.expired_versions(&name, now)).await?.is_empty() {
         Author::node(control)
             .propose(&control.consensus, Command::Template(TemplateCommand::Expire(template.clone())))

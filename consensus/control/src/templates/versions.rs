@@ -170,7 +170,8 @@ async fn added_again(
     change: VersionChange,
     image: Blake3,
 ) -> Result<Option<Done<TemplateVersion>>, ControlError> {
-    let (template, me) = (change.template.clone(), control.node);
+    let template = change.template.clone();
+    let me = control.node;
     let (versions, vms) =
         control.consensus.read(move |view| Ok((view.template_versions(&template)?, view.vms_on(me)?))).await?;
     let Some((place, known)) = versions.into_iter().enumerate().find(|(_, known)| known.version == change.version)

@@ -63,7 +63,10 @@ impl Context {
 
 /// The cluster's state, then the VMs by name. This includes VMs that only have backups, unless a user has deleted them.
 pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, ControlError> {
-    let (scope, observed, me, now) = (scope.clone(), control.observed(), control.node, control.clock.now());
+    let scope = scope.clone();
+    let observed = control.observed();
+    let me = control.node;
+    let now = control.clock.now();
     let observer = Arc::clone(&control.observer);
     let is_drill = control.backups.is_drill();
     let lost = move |vm: &Vm, is_on_ceph: bool, newest: Option<&Backup>| {
@@ -140,7 +143,9 @@ fn lost(vm: &Vm, observed: &Observed, pools: &PoolReadings, me: NodeId) -> Optio
 
 /// The cluster's state, then this node's VMs in a scope. Empty if the cluster has no target.
 pub async fn own(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, ControlError> {
-    let (scope, me, now) = (scope.clone(), control.node, control.clock.now());
+    let scope = scope.clone();
+    let me = control.node;
+    let now = control.clock.now();
     let read = move |view: &View<'_>| {
         if view.backup_targets()?.is_empty() {
             return Ok(Vec::new());

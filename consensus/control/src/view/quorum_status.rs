@@ -49,7 +49,8 @@ impl Stale {
 pub fn of(status: &Status, observed: &Observed, now: Timestamp) -> QuorumStatus {
     let heard = status.voters.iter().filter(|id| is_taking_part(status, observed, **id)).count();
     let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    let (alive, voters) = (number(heard), number(status.voters.len()));
+    let alive = number(heard);
+    let voters = number(status.voters.len());
     let majority = heard * 2 > status.voters.len();
     let age = if majority { data_age(status, observed) } else { time_without_majority(status, observed, now) };
     let fresh = age.is_some_and(|age| age <= FRESH);

@@ -168,7 +168,8 @@ pub async fn exec(
 
 async fn begin(agent: Agent<'_>, dir: &str, request: ExecRequest) -> Result<i64, AgentError> {
     let ExecRequest { command, stdin } = request;
-    let (mut stdin, mut file) = (stdin.unwrap_or_default().0, String::new());
+    let mut stdin = stdin.unwrap_or_default().0;
+    let mut file = String::new();
     if stdin.len() > PIECE {
         file = format!("{dir}.in");
         let contents = stream::iter([Ok(Bytes::from(std::mem::take(&mut stdin)))]);

@@ -13,7 +13,8 @@ const SOON: Duration = Duration::from_secs(60);
 
 /// A running guest with an agent that blocks these commands.
 fn guest(blocks: &[&str]) -> (Arc<FakeHypervisor>, VmId) {
-    let (hypervisor, vm) = (FakeHypervisor::default(), VmId::from_random([7; 16]));
+    let hypervisor = FakeHypervisor::default();
+    let vm = VmId::from_random([7; 16]);
     hypervisor.add_running(vm);
     hypervisor.start_agent(vm, blocks);
     (Arc::new(hypervisor), vm)
@@ -38,7 +39,8 @@ async fn start(
 /// Runs a command to its end: its standard output, its standard error, and how it ended.
 async fn run(name: &str, command: &[&str], stdin: Option<Vec<u8>>) -> (Vec<u8>, String, ExecOutput) {
     let mut output = start(name, command, stdin, &[]).await.unwrap();
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     loop {
         match timeout(SOON, output.recv()).await.expect("output in time").expect("an end") {
             ExecOutput::Stdout { data } => out.extend(data.0),

@@ -46,7 +46,8 @@ pub fn is_in_a_guest(link: &str) -> bool {
 
 /// How the node uses the disk or partition with this directory in sysfs.
 pub(super) fn usage(place: &Path) -> Option<String> {
-    let (name, number) = (name_of(place), text(place.join("dev"))?);
+    let name = name_of(place);
+    let number = text(place.join("dev"))?;
     let device = format!("/dev/{name}");
     let table = |path| std::fs::read_to_string(path).unwrap_or_default();
     let mounts = table("/proc/self/mountinfo");

@@ -91,7 +91,8 @@ impl FakeAgent {
             "guest-exec" => self.exec(given),
             "guest-exec-status" => self.status(given["pid"].as_i64().unwrap_or_default()),
             "guest-file-open" => {
-                let (path, mode) = (text("path"), text("mode"));
+                let path = text("path");
+                let mode = text("mode");
                 let file = if mode == "w" { File::create(path) } else { File::open(path) }.map_err(refused)?;
                 let handle = self.files.last_key_value().map_or(1000, |(last, _)| last + 1);
                 self.files.insert(handle, file);
@@ -141,7 +142,9 @@ impl FakeAgent {
         let mut command = Command::new(given["path"].as_str().unwrap_or_default());
         command.args(words).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(refused)?;
-        let (stdin, stderr, input) = (child.stdin.take(), child.stderr.take(), bytes(&given["input-data"])?);
+        let stdin = child.stdin.take();
+        let stderr = child.stderr.take();
+        let input = bytes(&given["input-data"])?;
         // The command may end without reading its input.
         std::thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
         let errors = std::thread::spawn(move || -> io::Result<Vec<u8>> {

@@ -124,7 +124,8 @@ impl Guest {
                 let disks = spec.disks.iter_mut().map(|extra| &mut extra.disk).chain([&mut spec.disk]);
                 disks.filter(|disk| disk.path == live.path).for_each(|disk| disk.path.clone_from(&top));
             }
-            (live.path, live.size) = (top, ByteSize::bytes(chain.content().map_err(refused(vm))?.size));
+            live.path = top;
+            live.size = ByteSize::bytes(chain.content().map_err(refused(vm))?.size);
         }
         Ok(result)
     }
@@ -150,7 +151,8 @@ impl FakeHypervisor {
     /// Makes guests open these files. UEFI variables are in `dir`.
     pub fn connect_files(&self, files: FakeFiles, dir: PathBuf) {
         let world = &mut *lock(&self.world);
-        (world.files, world.variables) = (Some(files), dir);
+        world.files = Some(files);
+        world.variables = dir;
     }
 
     /// What a guest reads on its disks; nothing if it is off.

@@ -25,7 +25,8 @@ pub(super) fn read(
         Some(model) if !model.starts_with("virtio") => model.parse().unwrap_or(CardModel::E1000),
         _ => CardModel::Virtio,
     };
-    let (mut macs, mut tags) = (Vec::new(), Vec::new());
+    let mut macs = Vec::new();
+    let mut tags = Vec::new();
     for card in devices.all("interface") {
         let name = card.get("mac@address").unwrap_or_default();
         let bridge = match bridge(card, details, host) {

@@ -82,7 +82,8 @@ fn host_device(device: &Element) -> Option<String> {
     let digits = |path| Some(device.get(path)?.trim_start_matches("0x"));
     match (device.name.as_str(), device.get("@type")?) {
         ("hostdev", "pci") => {
-            let (domain, bus) = (digits("source/address@domain").unwrap_or("0000"), digits("source/address@bus")?);
+            let domain = digits("source/address@domain").unwrap_or("0000");
+            let bus = digits("source/address@bus")?;
             Some(format!(
                 "--pci {domain}:{bus}:{}.{}",
                 digits("source/address@slot")?,

@@ -35,7 +35,8 @@ pub struct Reading {
 }
 
 pub fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host<'_>) -> Reading {
-    let (mut xml, mut found) = (domain.xml.clone(), Findings::default());
+    let mut xml = domain.xml.clone();
+    let mut found = Findings::default();
     state(domain, details, &mut found);
     let mut spec = VmSpec::new(0, ByteSize::ZERO, ByteSize::ZERO, ImageRef::none());
     if host.feature_level >= level::THIRD {

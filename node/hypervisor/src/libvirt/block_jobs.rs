@@ -197,7 +197,8 @@ impl BlockJobs for Libvirt {
     }
 
     async fn add_ceph_key(&self, access: &CephAccess, keyring: &str) -> Result<()> {
-        let (access, keyring) = (access.clone(), keyring.to_owned());
+        let access = access.clone();
+        let keyring = keyring.to_owned();
         self.look
             .call("store a key for Ceph", self.config.look, move |session| session.add_ceph_key(&access, &keyring))
             .await

@@ -89,7 +89,8 @@ impl Libvirt {
 
     /// The usage of all guests whose QEMU answers.
     pub(super) async fn measure(&self) -> Result<Vec<Usage>> {
-        let (what, mut on_ceph) = ("measure the domains", lock(&self.on_ceph).clone());
+        let what = "measure the domains";
+        let mut on_ceph = lock(&self.on_ceph).clone();
         // After a start of the daemon, only the marks tell. A listing reads them.
         self.look.call(what, self.config.look, Session::list).await?;
         on_ceph.extend(lock(&self.marks).values().flatten().filter(|one| one.mark.on_ceph).map(|one| one.mark.vm));
@@ -111,7 +112,8 @@ impl Libvirt {
 impl Session {
     /// Stores the key of a keyring as a secret that cannot be read back.
     pub(super) fn add_ceph_key(&self, access: &CephAccess, keyring: &str) -> Result<()> {
-        let (what, section) = ("store a key for Ceph", format!("[client.{}]", access.user));
+        let what = "store a key for Ceph";
+        let section = format!("[client.{}]", access.user);
         let mut lines = keyring.lines().map(str::trim).skip_while(|line| *line != section);
         let key = lines.find_map(|line| line.strip_prefix("key")?.trim_start().strip_prefix('='));
         let key =

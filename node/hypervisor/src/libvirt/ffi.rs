@@ -144,7 +144,8 @@ impl Handle {
 
     /// libvirt's numbers for the state and the reason.
     pub(super) fn state(&self) -> Result<(u32, u32), Error> {
-        let (mut state, mut reason) = (0, 0);
+        let mut state = 0;
+        let mut reason = 0;
         // SAFETY: the handle is valid, and both out-pointers are to locals that live across the call.
         let result = unsafe { sys::virDomainGetState(self.0.as_ptr(), &mut state, &mut reason, 0) };
         if result < 0 { Err(Error::last_error()) } else { Ok((state.cast_unsigned(), reason.cast_unsigned())) }
@@ -278,7 +279,10 @@ impl Handle {
 
     /// The milliseconds for which the last migration has paused the guest, if libvirt knows them.
     pub(super) fn downtime(&self) -> Result<Option<u64>, Error> {
-        let (mut kind, mut params, mut count, flags) = (0, ptr::null_mut(), 0, sys::VIR_DOMAIN_JOB_STATS_COMPLETED);
+        let mut kind = 0;
+        let mut params = ptr::null_mut();
+        let mut count = 0;
+        let flags = sys::VIR_DOMAIN_JOB_STATS_COMPLETED;
         // SAFETY: the handle and the out-pointers are valid. libvirt returns `count` parameters, which are freed after use.
         unsafe {
             checked(sys::virDomainGetJobStats(self.0.as_ptr(), &mut kind, &mut params, &mut count, flags))?;

@@ -42,7 +42,8 @@ impl Session {
         }
         let disks = xml.find("devices").into_iter().flat_map(|devices| devices.all("disk"));
         let paths = disks.filter_map(|disk| Some((disk.get("target@dev")?.to_owned(), self.path_of(disk)?))).collect();
-        let (state, marked) = (domain_state(state, reason), mark.is_some());
+        let state = domain_state(state, reason);
+        let marked = mark.is_some();
         Ok(Some(ForeignDomain { name, uuid, xml, state, persistent, autostart, saved, marked, paths }))
     }
 

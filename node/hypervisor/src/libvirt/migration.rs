@@ -244,7 +244,8 @@ impl Migrations for Libvirt {
         new_directory(vm).map_err(|error| cannot(vm, error))?;
         let mut listeners = Vec::new();
         for channel in [Channel::Control, Channel::Memory, Channel::Disks] {
-            let (path, channels) = (socket(vm, channel), channels.clone());
+            let path = socket(vm, channel);
+            let channels = channels.clone();
             let listener = UnixListener::bind(&path).map_err(|error| cannot(vm, error))?;
             fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).map_err(|error| cannot(vm, error))?;
             listeners.push(Box::pin(async move {
@@ -257,7 +258,8 @@ impl Migrations for Libvirt {
                 }
             }));
         }
-        let (open, (done, result)) = (opener(&self.config, &self.marks, None), oneshot::channel());
+        let open = opener(&self.config, &self.marks, None);
+        let (done, result) = oneshot::channel();
         let rate = outbound.rate.filter(|_| outbound.volumes.len() > 1);
         let speed_up = async {
             if let Err(error) = self.speed_up(vm, rate).await {

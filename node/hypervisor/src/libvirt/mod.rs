@@ -139,7 +139,8 @@ impl Libvirt {
         let healths =
             Arc::new(LaneHealth { lanes: Mutex::new([const { Health::Unknown }; LANES]), worst: health.clone() });
         let report = |lane: usize| -> Report {
-            let (healths, events) = (Arc::clone(&healths), events.clone());
+            let healths = Arc::clone(&healths);
+            let events = events.clone();
             Arc::new(move |health: Health| {
                 // Subscribers have missed events if this is not the first connection.
                 if lane == LOOK && health.is_up() {
@@ -172,7 +173,8 @@ impl Libvirt {
     /// Waits for a balloon while it is moving.
     async fn await_balloon(&self, vm: VmId, what: &'static str, awaited: Awaited) -> Result<(), HypervisorError> {
         let began = Instant::now();
-        let (mut had, mut moved) = (None, None);
+        let mut had = None;
+        let mut moved = None;
         loop {
             let Progress::Memory(now) = self.progress(vm, awaited).await? else { return Ok(()) };
             if had.is_some_and(|had| had != now) {
@@ -203,7 +205,8 @@ impl Libvirt {
     /// Sets the clock of a guest that was paused, because neither kvm-clock nor the TSC runs during a pause. Runs in
     /// the background, because the guest's agent may not answer.
     fn set_clock(&self, vm: VmId) {
-        let (agent, within) = (self.lane_of(vm, "agent"), self.config.look);
+        let agent = self.lane_of(vm, "agent");
+        let within = self.config.look;
         waifud_tasks::spawn(async move {
             match async { agent?.call("set a guest's clock", within, move |session| session.set_clock(vm)).await }.await
             {
@@ -249,7 +252,9 @@ const CHANGE: usize = 1;
 const STOP: usize = 2;
 
 fn opener(config: &LibvirtConfig, marks: &Marks, events: Option<broadcast::Sender<DomainEvent>>) -> Opener {
-    let (uri, cluster, marks) = (config.uri.clone(), config.cluster, Arc::clone(marks));
+    let uri = config.uri.clone();
+    let cluster = config.cluster;
+    let marks = Arc::clone(marks);
     Arc::new(move || {
         let listener = events.clone().map(|events| -> ffi::Listener {
             let marks = Arc::clone(&marks);
@@ -323,7 +328,8 @@ impl Hypervisor for Libvirt {
     }
 
     async fn define(&self, spec: &DomainSpec) -> Result<(), HypervisorError> {
-        let (vm, spec) = (spec.vm, spec.clone());
+        let vm = spec.vm;
+        let spec = spec.clone();
         self.on((vm, "change"), "define a domain", move |session| session.define(&spec)).await
     }
 
@@ -356,7 +362,8 @@ impl Hypervisor for Libvirt {
     }
 
     async fn adjust(&self, vm: VmId, adjustment: &Adjustment) -> Result<(), HypervisorError> {
-        let (what, change) = (adjustment.what(), adjustment.clone());
+        let what = adjustment.what();
+        let change = adjustment.clone();
         let adjust = move |session: &Session| session.adjust(vm, &change);
         match self.on((vm, "change"), "adjust a guest", adjust).await? {
             Some(awaited @ Awaited::Memory(_)) => self.await_balloon(vm, what, awaited).await,

@@ -424,7 +424,8 @@ fn show_title(handle: &Handle, spec: &DomainSpec) -> std::result::Result<(), Err
     if !handle.is_active()? {
         return Ok(());
     }
-    let (kind, title) = (sys::VIR_DOMAIN_METADATA_TITLE.cast_signed(), spec.title.as_str());
+    let kind = sys::VIR_DOMAIN_METADATA_TITLE.cast_signed();
+    let title = spec.title.as_str();
     match handle.set_metadata(kind, Some(title), None, None, sys::VIR_DOMAIN_AFFECT_LIVE) {
         // If the guest stopped meanwhile, the title comes from the definition.
         Err(e) if handle.is_active()? => Err(e),

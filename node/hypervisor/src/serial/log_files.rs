@@ -138,7 +138,8 @@ impl LogFiles {
         let known = found.iter().position(|piece| piece.id == self.newest.id);
         let new = found.split_off(known.map_or(0, |known| known + 1));
         // The file that was the newest has its final length.
-        let (end, first) = (self.end()?, new.first().map_or(0, |piece| piece.begin));
+        let end = self.end()?;
+        let first = new.first().map_or(0, |piece| piece.begin);
         for piece in new {
             let piece = Piece { begin: end + (piece.begin - first), ..piece };
             self.older.push(std::mem::replace(&mut self.newest, piece));
@@ -222,7 +223,9 @@ impl LogFiles {
     /// The offset at which the last `lines` lines of a part begin.
     pub fn tail(&self, part: Part, lines: u32) -> io::Result<u64> {
         // The newline that ends the last line does not begin another one.
-        let (mut left, mut at, mut last) = (u64::from(lines), part.end, true);
+        let mut left = u64::from(lines);
+        let mut at = part.end;
+        let mut last = true;
         if lines == 0 {
             return Ok(part.end);
         }

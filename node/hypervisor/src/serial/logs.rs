@@ -110,7 +110,8 @@ impl SerialLogs {
 
     /// The part of the log that was written during the current boot of the guest, or the previous one.
     pub fn boot_range(&self, vm: VmId, log: &LogFiles, previous: bool) -> io::Result<Part> {
-        let (end, first) = (log.end()?, log.first_kept()?);
+        let end = log.end()?;
+        let first = log.first_kept()?;
         let mut boots = self.boots(vm, log);
         // If the log is shorter than a recorded offset, it was truncated.
         boots.retain(|begin| *begin <= end);
@@ -322,7 +323,8 @@ mod tests {
     fn trimmed_log_keeps_its_end() {
         let guest = Guest::new();
         guest.logs.begin(guest.vm).unwrap();
-        let (mut writer, mut number) = (guest.writer(), 0);
+        let mut writer = guest.writer();
+        let mut number = 0;
         for _ in 0..6 {
             for _ in 0..(1 << 20) / 16 {
                 writeln!(writer, "line {number:010}").unwrap();

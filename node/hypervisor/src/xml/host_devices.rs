@@ -17,7 +17,9 @@ pub(super) struct HostDevicesXml<'a> {
 
 impl<'a> HostDevicesXml<'a> {
     pub(super) fn of(spec: &'a DomainSpec) -> Result<Self, HypervisorError> {
-        let (vm, field, mut all) = (spec.vm, "a device", Self::default());
+        let vm = spec.vm;
+        let field = "a device";
+        let mut all = Self::default();
         for (letter, (name, source)) in ('a'..).zip(&spec.extras.devices) {
             match source {
                 DeviceSource::Pci(functions) => {

@@ -87,7 +87,8 @@ fn domain_for_windows_with_devices_of_the_host() {
         "tank": { "Disk": "/dev/disk/by-id/ata-1" },
     });
     let mut spec = DomainSpec { drive: Drive::Plain, cpu_model: "x86-64-v3".parse().unwrap(), ..equipped() };
-    (spec.cards[0].vlans, spec.cards[0].rate) = ("20+30-39".parse().ok(), 1 << 20);
+    spec.cards[0].vlans = "20+30-39".parse().ok();
+    spec.cards[0].rate = 1 << 20;
     spec.extras = crate::Extras {
         windows: true,
         secure_boot: true,

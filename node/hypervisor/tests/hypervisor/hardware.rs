@@ -411,7 +411,8 @@ async fn cards(stage: &Stage, vm: VmId, shell: &mut Shell) {
 async fn guest_with_all_hardware_boots_with_uefi() {
     let stage = Stage::new();
     let disk = |slot, name: &str| ExtraDisk { slot, serial: name.parse().unwrap(), disk: stage.disk(name, None, "8M") };
-    let (cd, seed) = (stage.dir.path().join("cd.iso"), stage.dir.path().join("seed"));
+    let cd = stage.dir.path().join("cd.iso");
+    let seed = stage.dir.path().join("seed");
     std::fs::write(&cd, vec![0; 1 << 20]).unwrap();
     std::fs::write(&seed, vec![0; 1 << 20]).unwrap();
     let spec = DomainSpec {

@@ -25,7 +25,9 @@ async fn until_ready(hypervisor: &dyn FullHypervisor, vm: VmId) {
 async fn disk_contract(stage: &dyn Stage, hypervisor: &dyn FullHypervisor, pools: &Pools) {
     let disk = async |vm| pools.ensure(vm, 1, None, ByteSize::mib(8), &NewDisk::default()).await.unwrap();
     let spec = spec(stage, 31, 1);
-    let (vm, root, target) = (spec.vm, disk(spec.vm).await, disk(VmId::from_random([32; 16])).await);
+    let vm = spec.vm;
+    let root = disk(spec.vm).await;
+    let target = disk(VmId::from_random([32; 16])).await;
     let spec = DomainSpec { disk: root.clone().into(), ..spec };
     let open = async || hypervisor.open_files(vm).await.unwrap();
     hypervisor.define(&spec).await.unwrap();
@@ -101,7 +103,9 @@ async fn foreign_contract(hypervisor: &dyn FullHypervisor) {
 
 #[tokio::test]
 async fn fake_does_jobs_as_libvirt_does() {
-    let (fake, files, dir) = (FakeHypervisor::default(), FakeFiles::default(), tempfile::tempdir().unwrap());
+    let fake = FakeHypervisor::default();
+    let files = FakeFiles::default();
+    let dir = tempfile::tempdir().unwrap();
     fake.connect_files(files.clone(), dir.path().to_owned());
     let pools = files.pools(&dir.path().join("volumes"), Some(ByteSize::ZERO)).unwrap();
     disk_contract(&FakeStage(fake.clone()), &fake, &pools).await;

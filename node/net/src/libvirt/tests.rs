@@ -21,8 +21,10 @@ fn vm() -> VmId {
 
 /// The contract of every implementation of [`GuestNetwork`].
 async fn contract(network: &dyn GuestNetwork) {
-    let (first, second) = (Ipv4Addr::new(10, 77, 3, 2), Ipv4Addr::new(10, 77, 3, 3));
-    let (one, two) = (Mac::of(first), Mac::of(second));
+    let first = Ipv4Addr::new(10, 77, 3, 2);
+    let second = Ipv4Addr::new(10, 77, 3, 3);
+    let one = Mac::of(first);
+    let two = Mac::of(second);
     let reservation = |ip, mac| Reservation { ip, mac };
     assert_eq!(network.reserved().await.unwrap(), []);
     network.release(vm(), first).await.unwrap();

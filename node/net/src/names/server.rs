@@ -88,7 +88,8 @@ async fn datagrams(socket: UdpSocket, source: Arc<Source>) {
             continue;
         };
         let Some(request) = buffer.get(..length).map(<[u8]>::to_vec) else { continue };
-        let (socket, source) = (socket.clone(), source.clone());
+        let socket = socket.clone();
+        let source = source.clone();
         answering.spawn(async move {
             let _turn = turn;
             if let Some(answer) = respond(&request, &source.zone, &*source.records).await

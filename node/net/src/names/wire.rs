@@ -58,7 +58,8 @@ async fn answer(request: &Message, zone: &Zone, records: &dyn Records) -> Answer
 
 /// Replies FORMERR, unless the header is incomplete or the message is itself a response.
 fn malformed(request: &[u8]) -> Option<Vec<u8>> {
-    let (id, flags) = (request.get(..2)?, request.get(2)?);
+    let id = request.get(..2)?;
+    let flags = request.get(2)?;
     if request.len() < HEADER || flags & 0x80 != 0 {
         return None;
     }

@@ -126,7 +126,9 @@ impl Notes {
     /// Whether a failover has taken a VM from this node, or made this node its replica. A record that only lacks how the VM
     /// came here does not count.
     pub(crate) async fn has_lost(self: &Arc<Self>, vm: &Vm) -> Result<bool, waifud_consensus::ReadError> {
-        let (this, id, is_current) = (Arc::clone(self), vm.id, self.is_current());
+        let this = Arc::clone(self);
+        let id = vm.id;
+        let is_current = self.is_current();
         let read = self.consensus.read(move |view| {
             let Some(record) = view.vm(id)?.filter(|record| is_current && record.node != this.me) else {
                 return Ok(false);
@@ -170,9 +172,11 @@ impl Notes {
 
     /// A failure is only logged: on a full disk, VMs must still stop and be deleted.
     pub async fn store(&self, note: Note) {
-        let (vm, note) = (note.vm.id, Arc::new(note));
+        let vm = note.vm.id;
+        let note = Arc::new(note);
         lock(&self.all).insert(vm, Arc::clone(&note));
-        let (path, is_deleting) = (self.path(vm), note.vm.phase == Phase::Deleting);
+        let path = self.path(vm);
+        let is_deleting = note.vm.phase == Phase::Deleting;
         let write = move || match serde_json::to_vec(&*note)
             .map_err(io::Error::from)
             .and_then(|text| files::replace(&path, &text))

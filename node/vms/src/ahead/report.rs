@@ -89,7 +89,8 @@ impl Notes {
         for vm in all {
             let is_elsewhere = self.consensus.read(move |view| view.vm(vm)).await?.is_some();
             if !is_elsewhere && jobs.pools.places(vm).await?.is_empty() {
-                let (deleted, path) = (jobs.pools.deleted(), self.path(vm));
+                let deleted = jobs.pools.deleted();
+                let path = self.path(vm);
                 if waifud_tasks::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
                     lock(&self.all).remove(&vm);
                     let rules = self.rules_dir(Some(vm));

@@ -22,7 +22,9 @@ impl Notes {
 
     /// A failure is only logged: on a full disk, snapshots must still expire.
     pub(crate) async fn store_rule(&self, rule: &Retention) {
-        let (dir, path, noted) = (self.rules_dir(rule.series.vm), self.rule_path(&rule.series), rule.clone());
+        let dir = self.rules_dir(rule.series.vm);
+        let path = self.rule_path(&rule.series);
+        let noted = rule.clone();
         let write = move || files::private_dir(&dir).and_then(|()| files::replace(&path, &serde_json::to_vec(&noted)?));
         if let Err(error) = waifud_tasks::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(series = ?rule.series, %error, "could not note a retention rule");

@@ -72,7 +72,9 @@ impl Backups {
         let _turn = task.cancellable(known.turn.lock()).await?;
         let repository = task.cancellable(self.when_free(target)).await??;
         let (moment, _lease) = self.node.jobs.lend(vm, &target.name, task).await?;
-        let (name, snapshot, parent) = (moment.vm.name.clone(), moment.snapshot.id, moment.parent);
+        let name = moment.vm.name.clone();
+        let snapshot = moment.snapshot.id;
+        let parent = moment.parent;
         let stored = self.store_moment(task, moment, (target, repository), scheduled).await?;
         if let Some(parent) = parent.filter(|_| is_corrected(&stored)) {
             tracing::error!(%vm, backup = %parent, "{DIFFERS}");
@@ -124,7 +126,8 @@ impl Backups {
         let store = controlled(task, target.rate, move |control| {
             for (name, SnapshotDisk { mut content, changed, .. }) in disks {
                 let unread = |error| BackupError::Source(format!("could not find the data of {name}: {error}"));
-                let (size, data) = (content.size(), content.data_ranges().map_err(unread)?);
+                let size = content.size();
+                let data = content.data_ranges().map_err(unread)?;
                 new.files.push(NewFile { name, size, data, changed, reader: Box::new(DiskReader(content)) });
             }
             let all: u64 = new.files.iter().flat_map(|file| &file.data).map(|range| range.end - range.start).sum();

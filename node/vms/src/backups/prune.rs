@@ -91,7 +91,8 @@ impl Backups {
 
     /// The histories of this cluster, with the present one recorded. None before feature level 3.
     pub(super) async fn lineage(&self) -> Result<Option<Lineage>> {
-        let (consensus, history) = (&self.node.consensus, self.history());
+        let consensus = &self.node.consensus;
+        let history = self.history();
         if consensus.applied().borrow().level < level::THIRD {
             return Ok(None);
         }

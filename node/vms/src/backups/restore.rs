@@ -131,7 +131,9 @@ impl Backups {
         (vm, which, pool, size): (VmId, &Which, &PoolName, ByteSize),
     ) -> Result<()> {
         let mut disk = self.node.jobs.pools.create_open(vm, which, pool, size).await?;
-        let (repository, id, file) = (repository.clone(), backup.id.to_string(), catalog::disk_file(which.name()));
+        let repository = repository.clone();
+        let id = backup.id.to_string();
+        let file = catalog::disk_file(which.name());
         let unwritten = |error| BackupError::Source(format!("could not write a disk: {error}"));
         let disk = controlled(task, None, move |control| {
             repository.restore(&id, &file, &mut |offset, data| disk.write_all_at(data, offset), control)?;

@@ -47,7 +47,8 @@ pub fn fetch_state(target: Access, prefix: Option<&str>) -> Result<StateFile, St
     all.sort_by_key(|stored| catalog::value::<u64>(stored, "order"));
     if (prefix.is_some() && all.len() > 1) || !is_one_line(&all) {
         let line = |stored: &Stored| {
-            let ((cluster, history), at) = (catalog::origin(stored), waifud_api::time::Time(Timestamp(stored.time_ms)));
+            let (cluster, history) = catalog::origin(stored);
+            let at = waifud_api::time::Time(Timestamp(stored.time_ms));
             let node: String = catalog::value(stored, "node").unwrap_or_default();
             format!(
                 "  {:.8}  {at}  cluster {cluster}  history {history}  node {node}

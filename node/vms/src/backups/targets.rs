@@ -79,7 +79,8 @@ impl Backups {
         let known = self.targets.of(&target.name);
         let mut open = known.open.lock().await;
         let kept = open.clone().filter(|(access, kept)| *access == target.access && kept.id() == target.repository);
-        let (wanted, id) = (access(target.access.clone()), target.repository.clone());
+        let wanted = access(target.access.clone());
+        let id = target.repository.clone();
         let all = Arc::clone(&self.node.repositories);
         let reached = blocking(move || match kept {
             Some((_, kept)) => kept.check().map(|()| kept),

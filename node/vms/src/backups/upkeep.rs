@@ -186,7 +186,8 @@ impl Backups {
             let rules = BackupSchedule::combined(schedules, vm.as_ref());
             let id = vm.as_ref().map(|vm| vm.id);
             for target in targets.iter().filter(|target| self.may_write(target).is_ok()) {
-                let (name, mut rule) = (&target.name, rules.get(&target.name).copied());
+                let name = &target.name;
+                let mut rule = rules.get(&target.name).copied();
                 if let Some((_, keep)) = &mut rule {
                     let is_costly = !backup::expired(&all, name, *keep).is_empty();
                     let series = Series { vm: id, target: Some(name.clone()) };
@@ -205,7 +206,8 @@ impl Backups {
     }
 
     fn needs_prune(&self, target: &Target) -> bool {
-        let (pruning, now) = (&target.pruning, SystemClock.now());
+        let pruning = &target.pruning;
+        let now = SystemClock.now();
         let pause = if pruning.problem.is_some() { PRUNE_AGAIN } else { PRUNE_EVERY };
         pruning.claim.map_or(now.since(pruning.ended_at) >= pause, |holder| !self.is_pruning(holder, target))
     }

@@ -89,7 +89,8 @@ impl Screen {
     }
 
     fn guarded<T>(&mut self, f: impl FnOnce(&mut vt100::Parser, Size) -> T) -> Option<T> {
-        let (parser_in_use, size) = (&mut self.parser, self.size);
+        let parser_in_use = &mut self.parser;
+        let size = self.size;
         let done = catch_unwind(AssertUnwindSafe(|| f(parser_in_use, size)));
         done.map_err(|_| {
             // The panic hook has logged the location. The old parser's state may be inconsistent, so it is not
@@ -102,7 +103,8 @@ impl Screen {
 }
 
 fn appended(screen: &vt100::Screen) -> Option<Vec<u8>> {
-    let ((row, col), (_, cols)) = (screen.cursor_position(), screen.size());
+    let (row, col) = screen.cursor_position();
+    let (_, cols) = screen.size();
     let mut below = screen.rows(0, cols.get()).skip(usize::from(row) + 1);
     if screen.alternate_screen() || below.any(|row| !row.trim_end().is_empty()) {
         return None;

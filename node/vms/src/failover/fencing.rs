@@ -44,7 +44,9 @@ async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[
 impl Jobs {
     /// Takes the VM's disks on Ceph if a failover has given them to this node, and destroys a guest that has lost them.
     pub(crate) async fn hold_shared(&self, vm: &Vm) -> Result<Option<Obstacle>> {
-        let (id, name, image_ownership) = (vm.id, &vm.name, self.pools.image_ownership(vm).await?);
+        let id = vm.id;
+        let name = &vm.name;
+        let image_ownership = self.pools.image_ownership(vm).await?;
         if matches!(image_ownership, Some(ImageOwnership::Lost | ImageOwnership::Takeable)) {
             self.hypervisor.force_stop(id).await?;
         }
@@ -125,7 +127,8 @@ impl Jobs {
         if self.pools.ceph_accesses().is_empty() {
             return;
         }
-        let (this, mut keys) = (Arc::clone(&self), BTreeMap::new());
+        let this = Arc::clone(&self);
+        let mut keys = BTreeMap::new();
         let upkeep = periodic.work("guests on Ceph", LOOK_EVERY).run(async move || {
             this.pools.lost().into_iter().for_each(|vm| this.wake(vm));
             this.notice_variables().await?;
@@ -179,7 +182,8 @@ impl Jobs {
             return Ok(());
         }
         let is_current = is_led && self.consensus.linearize(LOOK_EVERY).await.is_ok();
-        let (vms, lost) = (self.consensus.read(move |view| view.vms_on(me)).await?, self.pools.lost());
+        let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
+        let lost = self.pools.lost();
         contact.has_silenced = true;
         for vm in vms.iter().filter(|vm| vm.phase == Phase::Live && self.pools.is_shared(&vm.spec.hardware.pool)) {
             let is_heard = self.pools.heard(vm).is_some_and(|at| at.elapsed() < SILENT_AFTER) && !lost.contains(&vm.id);

@@ -265,7 +265,8 @@ mod tests {
     #[test]
     fn upkeep_waits_for_reconcile_and_for_its_rest() {
         let queue = Queue::new(watch::Sender::default());
-        let (now, rest) = (Instant::now(), Duration::from_secs(60));
+        let now = Instant::now();
+        let rest = Duration::from_secs(60);
         let upkeep_in = |may_be_frozen| queue.state().upkeep_in(now, may_be_frozen);
         queue.need_upkeep();
         assert_eq!(upkeep_in(true), None);

@@ -144,7 +144,8 @@ mod tests {
     #[test]
     fn each_target_keeps_its_newest_checkpoint_of_these_disks() {
         let all = daily(&[checkpoint(1), checkpoint(2), checkpoint(1), checkpoint(3), Manual]);
-        let (disks, targets) = (all[0].disks.clone(), [1, 2].map(|target| Blake3([target; 32])));
+        let disks = all[0].disks.clone();
+        let targets = [1, 2].map(|target| Blake3([target; 32]));
         assert_eq!(useful_checkpoints(&all, &disks, &targets, day(5)), [all[2].id, all[1].id]);
         assert_eq!(useful_checkpoints(&all, &disks, &targets, day(9)), [all[2].id]);
         let moved = DiskSet { pool: "fast".parse().unwrap(), ..disks.clone() };

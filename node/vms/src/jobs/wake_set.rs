@@ -31,7 +31,8 @@ impl WakeSet {
 
     /// Never returns.
     pub(crate) async fn serve<F: Future<Output = ()> + Send + 'static>(&self, follow: impl Fn(VmId) -> F) {
-        let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut busy = BTreeSet::new();
+        let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;

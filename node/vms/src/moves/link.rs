@@ -125,7 +125,8 @@ pub(crate) async fn carry(
 
 /// Carries bytes both ways, until both sides have ended or one fails.
 pub(crate) async fn join(local: Box<dyn Line>, Wire(remote): Wire) -> Result<()> {
-    let ((mut local_in, mut local_out), (mut remote_in, mut remote_out)) = (split(local), split(remote));
+    let (mut local_in, mut local_out) = split(local);
+    let (mut remote_in, mut remote_out) = split(remote);
     let outward = async {
         let mut piece = vec![0; PIECE];
         loop {

@@ -66,7 +66,8 @@ impl Migrator {
     }
 
     async fn follow(self: Arc<Self>, vm: VmId) {
-        let (mut applied, mut last_error) = (self.jobs.consensus.applied(), None);
+        let mut applied = self.jobs.consensus.applied();
+        let mut last_error = None;
         loop {
             applied.mark_unchanged();
             match async {
@@ -94,7 +95,8 @@ impl Migrator {
     /// Does what the end of a move asks of this node. Returns whether that is done.
     async fn settle(&self, vm: VmId) -> Result<bool> {
         let Some(note) = self.jobs.moves.of(vm) else { return Ok(true) };
-        let (id, notes) = (note.id, Arc::clone(&self.jobs.notes));
+        let id = note.id;
+        let notes = Arc::clone(&self.jobs.notes);
         let is_current = notes.is_current();
         let read = self.jobs.consensus.read(move |view| {
             let record = view.vm(vm)?;
@@ -199,7 +201,8 @@ impl Migrator {
 
     /// Lets the source's guest go on. If it had left, reconcile starts it in a new domain.
     async fn stay(&self, vm: VmId, note: &MoveNote) -> Result<()> {
-        let (hypervisor, life) = (&self.jobs.hypervisor, note.disks.disk_life);
+        let hypervisor = &self.jobs.hypervisor;
+        let life = note.disks.disk_life;
         if self.end_sending(vm).await? == Some(DomainState::Off(OffReason::Migrated)) {
             self.jobs.pools.keep_variables(vm, life, self.jobs.variables(vm, life).await?).await?;
             hypervisor.undefine(vm).await?;

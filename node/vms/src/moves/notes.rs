@@ -79,7 +79,8 @@ impl MoveNotes {
     }
 
     pub(crate) async fn set(&self, vm: VmId, note: MoveNote) -> Result<()> {
-        let (dir, text) = (self.dir.clone(), serde_json::to_vec_pretty(&note));
+        let dir = self.dir.clone();
+        let text = serde_json::to_vec_pretty(&note);
         on_file(self.path(vm), move |path| files::private_dir(&dir).and_then(|()| files::replace(path, &text?)))
             .await?;
         lock(&self.all).insert(vm, note);

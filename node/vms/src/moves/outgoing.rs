@@ -91,7 +91,8 @@ pub(crate) async fn with_progress<T>(
 impl Migrator {
     /// Sends what the mode and the phase ask for, unless the phase ends first.
     pub(crate) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
-        let (id, jobs) = (vm.id, &self.jobs);
+        let id = vm.id;
+        let jobs = &self.jobs;
         if jobs.consensus.read(move |view| view.ahead(id)).await?.is_some() {
             return Err(MoveError::OlderState.into());
         }
@@ -160,7 +161,8 @@ impl Migrator {
             if let Some(replica) = replica {
                 let Outgoing { sender, done, .. } = outgoing;
                 sender.wire.send(&Delivery::Disks).await?;
-                let (theirs, point) = (sender.holdings().await?, self.take_point(job, vm, replica).await?);
+                let theirs = sender.holdings().await?;
+                let point = self.take_point(job, vm, replica).await?;
                 let send = jobs.pools.replicate(id, (&point, BTreeSet::new()), theirs, sender);
                 with_progress(job, done.clone(), None, send).await?;
                 if (migration.mode, migration.phase) == (Mode::Restart, MigrationPhase::Copying) {
@@ -232,7 +234,8 @@ impl Migrator {
         stage: Stage,
         Outgoing { sender, done, .. }: &mut Outgoing,
     ) -> Result<BTreeMap<PathBuf, Volume>> {
-        let (disks, variables) = (DiskSet::of(vm), self.jobs.variables(vm.id, vm.disk_life).await?);
+        let disks = DiskSet::of(vm);
+        let variables = self.jobs.variables(vm.id, vm.disk_life).await?;
         sender.wire.send(&Delivery::Disks).await?;
         let send = self.jobs.pools.send(vm.id, (&disks, variables), route, stage, sender);
         Ok(with_progress(job, done.clone(), Some(total), send).await?)
@@ -270,7 +273,9 @@ impl Migrator {
 
     /// All channels are closed when this ends, so the guest never waits for a dead target.
     async fn send_guest(&self, job: &Job, id: TaskId, outbound: Outbound, outgoing: &mut Outgoing) -> Result<Duration> {
-        let (vm, hypervisor, link) = (job.vm, &self.jobs.hypervisor, &*outgoing.link);
+        let vm = job.vm;
+        let hypervisor = &self.jobs.hypervisor;
+        let link = &*outgoing.link;
         let interrupt = CancellationToken::new();
         job.queue.state().interrupt = interrupt.clone();
         let _running = job.queue.start(Work::Transfer).await;

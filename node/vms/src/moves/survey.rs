@@ -50,7 +50,9 @@ impl Load {
 
     /// Why the disks cannot take this route, and the remedy.
     pub(crate) fn obstacle(&self, vm: &Vm, migration: &Migration) -> Option<(String, String)> {
-        let (name, to, Route { pools, shared, .. }) = (&vm.name, &migration.to_name, &self.route);
+        let name = &vm.name;
+        let to = &migration.to_name;
+        let Route { pools, shared, .. } = &self.route;
         let [here, there] = self.nodes.each_ref().map(|node| &node.pools);
         // An undone move could not tell its copies from the VM's own images there.
         let is_mixed =
@@ -80,7 +82,9 @@ impl Load {
 impl Migrator {
     pub(crate) async fn load(&self, vm: &Vm, migration: &Migration) -> Result<Load> {
         let payload = self.jobs.pools.payload(vm.id, &DiskSet::of(vm)).await?;
-        let (me, to, image) = (self.me, migration.to, vm.spec.image.clone());
+        let me = self.me;
+        let to = migration.to;
+        let image = vm.spec.image.clone();
         let read = self.jobs.consensus.read(move |view| {
             Ok((view.node(me)?.zip(view.node(to)?), view.template_version(&image.template, image.version)?))
         });
@@ -151,7 +155,8 @@ impl Migrator {
             has_shared: !load.route.shared.is_empty(),
             ..Survey::default()
         };
-        let (name, to) = (&vm.name, &migration.to_name);
+        let name = &vm.name;
+        let to = &migration.to_name;
         survey.obstacles.extend(load.obstacle(vm, migration));
         if let Err(error) = sizes_of(load.payload.images.iter()).await {
             survey.obstacles.push((
@@ -167,7 +172,8 @@ impl Migrator {
             let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
             let verdict: Verdict = link::open(&*link).await?.ask(&Request::Survey(vm.id, needed)).await?;
             if measure {
-                let (mut wire, bytes) = (link::open(&*link).await?, vec![1; PROBE]);
+                let mut wire = link::open(&*link).await?;
+                let bytes = vec![1; PROBE];
                 let began = Instant::now();
                 wire.send(&Request::Probe).await?;
                 wire.send_bytes(&bytes).await?;
@@ -206,12 +212,15 @@ impl Migrator {
 
 /// Why a running guest cannot go from the first host to the second, each with a remedy other than a restart.
 fn live_obstacles(vm: &Vm, [source, target]: &[Node; 2], [here, there]: [&HostFacts; 2]) -> Vec<(String, String)> {
-    let (name, to, kvm) = (&vm.name, &target.name, source.capacity.kvm);
+    let name = &vm.name;
+    let to = &target.name;
+    let kvm = source.capacity.kvm;
     let hardware = &vm.spec.hardware;
     let has_host_cpu =
         hardware.cpu_model.named().is_none() || (hardware.nested && hardware.cpu_model.baseline().is_some());
     let baseline = format!("waifuctl set {name} --cpu-model x86-64-v2, and reboot it");
-    let ((major, minor), other_node) = (there.qemu, "choose another node".to_owned());
+    let (major, minor) = there.qemu;
+    let other_node = "choose another node".to_owned();
     let machine = here.guest_machine.as_ref().filter(|machine| !there.machines.contains(*machine));
     let has_cpu = here.cpu.0 == there.cpu.0 && here.cpu.1.is_subset(&there.cpu.1);
     let all = [

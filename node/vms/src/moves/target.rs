@@ -183,7 +183,8 @@ impl Migrator {
         images: BTreeMap<String, u64>,
         wire: &mut Wire,
     ) -> Result<()> {
-        let (id, moves) = (note.id, &self.jobs.moves);
+        let id = note.id;
+        let moves = &self.jobs.moves;
         let record = self.incoming(from, vm, id).await?;
         self.cleared_up(vm, Some(id)).await?;
         let _turn = self.jobs.queue(vm).start(Work::Job).await;
@@ -218,7 +219,8 @@ impl Migrator {
                     wire.answer(()).await?;
                 }
                 Delivery::Log { is_new_boot } => {
-                    let (logs, output) = (self.logs.clone(), wire.bytes().await?);
+                    let logs = self.logs.clone();
+                    let output = wire.bytes().await?;
                     let append = move |_: &_| {
                         if is_new_boot { logs.begin(vm) } else { Ok(()) }.and_then(|()| logs.append(vm, &output))
                     };

@@ -51,8 +51,8 @@ async fn blocking(call: impl FnOnce() -> Result<(), NotifyError> + Send + 'stati
 
 /// Succeeds at once if this way is not set up.
 async fn send(settings: &Notify, way: Way, notice: Notice) -> Result<(), String> {
-    let (settings, message) =
-        (settings.clone(), Message { subject: notice.subject, body: notice.body, fields: notice.fields });
+    let settings = settings.clone();
+    let message = Message { subject: notice.subject, body: notice.body, fields: notice.fields };
     let send = move || match way {
         Way::Webhook => settings.webhook.map(|url| notify::webhook(&url, &message)),
         Way::Ntfy => settings.ntfy.map(|url| notify::ntfy(&url, &message)),
@@ -68,7 +68,8 @@ async fn beat(url: Option<String>) -> Result<(), String> {
 
 /// Tries each way once, even if one fails.
 pub async fn test(settings: Notify) -> Result<(), String> {
-    let (subject, body) = ("waifud: a test".to_owned(), "Alerts arrive like this message.".to_owned());
+    let subject = "waifud: a test".to_owned();
+    let body = "Alerts arrive like this message.".to_owned();
     let notice = Notice { subject, body, fields: serde_json::json!({ "event": "test" }) };
     let mut results = futures::future::join_all(WAYS.map(|way| send(&settings, way, notice.clone()))).await;
     results.push(beat(settings.heartbeat.clone()).await);

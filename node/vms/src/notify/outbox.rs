@@ -70,7 +70,8 @@ impl Outbox {
     async fn change(&self, change: impl FnOnce(&mut Content)) {
         change(&mut lock(&self.content));
         let _saving = self.saving.lock().await;
-        let (file, content) = (self.file.clone(), lock(&self.content).clone());
+        let file = self.file.clone();
+        let content = lock(&self.content).clone();
         let save = waifud_tasks::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&content)?));
         if let Err(error) = save.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%error, "could not save the messages that are not sent yet");

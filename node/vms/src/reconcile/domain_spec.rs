@@ -83,7 +83,8 @@ pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
 
 /// The network cards of a VM on its host's bridges, in order.
 pub fn cards(vm: &Vm) -> Vec<Card> {
-    let (cards, rate) = ((0..).zip(vm.spec.hardware.cards()), net_rate(vm));
+    let cards = (0..).zip(vm.spec.hardware.cards());
+    let rate = net_rate(vm);
     let mac = |number: u8| vm.spec.hardware.macs.of(number.into()).unwrap_or(bridge_mac(vm.mac.last_octets(), number));
     cards.map(|(number, (bridge, vlans))| Card { mac: mac(number), bridge: bridge.clone(), vlans, rate }).collect()
 }
@@ -125,7 +126,8 @@ pub(super) fn fixed(vm: &Vm, devices: &BTreeMap<DeviceName, DeviceSource>) -> BT
 
 impl DomainDefaults {
     pub fn domain(&self, vm: &Vm, files: Files, attachment: Attachment) -> DomainSpec {
-        let (current, hardware) = (vm.spec.cpus, &vm.spec.hardware);
+        let current = vm.spec.cpus;
+        let hardware = &vm.spec.hardware;
         let windows = hardware.os == GuestOs::Windows;
         DomainSpec {
             extras: Extras {
@@ -244,7 +246,8 @@ mod tests {
 
     #[test]
     fn restored_guest_keeps_its_uuid() {
-        let (mut was, mut restored) = (samples::vm(2), samples::vm(3));
+        let mut was = samples::vm(2);
+        let mut restored = samples::vm(3);
         was.spec.hardware.neutral_uuid = true;
         restored.spec = was.spec.clone();
         assert_ne!(system_uuid(&restored), system_uuid(&was));

@@ -102,7 +102,8 @@ impl Executor {
         match (desired, &seen.domain) {
             (Some(DesiredVm { vm, image, cd, devices, .. }), _) => {
                 if !vm.spec.hardware.devices.is_empty() {
-                    let (names, sources) = (vm.spec.hardware.devices.clone(), devices.clone());
+                    let names = vm.spec.hardware.devices.clone();
+                    let sources = devices.clone();
                     let look = waifud_tasks::spawn_blocking(move || look_at_devices(&names, sources));
                     seen.devices = look.await.map_err(|error| StepError::Job(error.into()))?;
                 }
@@ -203,7 +204,8 @@ impl Executor {
                 }
             }
             (Step::Start, Some(DesiredVm { vm, devices, .. })) => {
-                let (mut is_fenced, mut _turn) = (false, None);
+                let mut is_fenced = false;
+                let mut _turn = None;
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
                     _turn = refuse_shared_disks(devices).await?;
@@ -314,7 +316,8 @@ impl Executor {
         } else {
             Drive::Virtio
         };
-        let (cd, drivers_cd) = (self.cd(desired).await?, self.drivers_cd(desired).await?);
+        let cd = self.cd(desired).await?;
+        let drivers_cd = self.drivers_cd(desired).await?;
         let files = Files { root, disks, cd, drive, seed, drivers_cd, devices: desired.devices.clone() };
         self.hypervisor.define(&self.domain_defaults.domain(vm, files, self.network.attachment())).await?;
         Ok(())

@@ -70,7 +70,8 @@ impl VmHistory {
         }
         match state {
             Some(DomainState::Off(reason)) => {
-                (self.asked, self.stopping) = (None, None);
+                self.asked = None;
+                self.stopping = None;
                 self.boot_memory = None;
                 self.up_since = None;
                 self.resumed = None;
@@ -104,7 +105,8 @@ impl VmHistory {
                 // A guest that has yet to restart is still being asked, and its grace period goes on.
                 let stays_on = vm.power() != Desired::Stopped && !needs_restart;
                 if stays_on && self.asked.as_ref().is_some_and(over) {
-                    (self.asked, self.ours) = (None, false);
+                    self.asked = None;
+                    self.ours = false;
                 }
                 if stays_on && self.asked.is_none() {
                     self.stopping = None;

@@ -223,7 +223,8 @@ mod tests {
         let request = |desired| Override { desired, grace: None, base: Generation(1), asked: None, at: Timestamp(0) };
         let record = |generation, desired| Vm { generation: Generation(generation), desired, ..samples::vm(1) };
         let of = |record: &Vm, desired, sent, seen| verdict(me, &request(desired), Some(record), sent, Some(seen));
-        let (running, stopped) = (Desired::Running, Desired::Stopped);
+        let running = Desired::Running;
+        let stopped = Desired::Stopped;
         let before = record(1, running);
         assert_eq!(of(&before, stopped, false, VmState::Stopped), Verdict::Propose);
         // Stopped and started again, both without quorum: the record said "running" all the time.

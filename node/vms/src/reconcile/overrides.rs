@@ -91,7 +91,8 @@ impl Overrides {
         let remedy = "delete it, and repeat any start or stop that you gave this node while it had no quorum";
         let kept = files::read_json(&path, remedy).map(Option::unwrap_or_default);
         let kept = kept.map_err(|source| OverridesError { path: path.clone(), source })?;
-        let (kept, writing) = (Mutex::new(kept), tokio::sync::Mutex::default());
+        let kept = Mutex::new(kept);
+        let writing = tokio::sync::Mutex::default();
         Ok(Arc::new(Self { path, storage, kept, writing, changed: watch::Sender::new(0) }))
     }
 
@@ -118,7 +119,8 @@ impl Overrides {
         let _turn = self.writing.lock().await;
         let mut next = lock(&self.kept).clone();
         change(&mut next);
-        let (path, content) = (self.path.clone(), next.clone());
+        let path = self.path.clone();
+        let content = next.clone();
         let written = match self.storage {
             Storage::Threads => waifud_tasks::spawn_blocking(move || save(&path, &content, true)).await,
             Storage::Inline { durable } => Ok(save(&path, &content, durable)),
@@ -146,7 +148,8 @@ impl Overrides {
 
     pub fn apply_to(&self, mut desired: DesiredVm) -> DesiredVm {
         if let Some(request) = self.of(desired.vm.id).filter(|request| request.counts(&desired.vm)) {
-            (desired.vm.desired, desired.vm.grace) = (request.desired, request.grace);
+            desired.vm.desired = request.desired;
+            desired.vm.grace = request.grace;
             desired.overridden_at = Some(request.at);
         }
         desired

@@ -173,7 +173,8 @@ impl Statuses {
     pub(super) fn record_sighting(&self, vm: VmId, by: Sighting, at: Option<Timestamp>) {
         let mut vms = lock(&self.vms);
         let Some(status) = vms.get_mut(&vm) else { return };
-        let (now, seen) = (self.clock.now(), &mut status.observation);
+        let now = self.clock.now();
+        let seen = &mut status.observation;
         let at = at.map_or(now, |at| at.min(now));
         if seen.state != VmState::Running || at.plus(CLOCK_GRAIN) < seen.since {
             return;
@@ -190,7 +191,8 @@ impl Statuses {
             return;
         }
         if seen.unseen || !seen.sightings.has(by) {
-            (seen.sightings, seen.unseen) = (seen.sightings.and(by), false);
+            seen.sightings = seen.sightings.and(by);
+            seen.unseen = false;
             self.observations.publish(vm, *seen);
         }
     }
@@ -202,7 +204,8 @@ impl Statuses {
             let seen = &mut status.observation;
             if seen.state == VmState::Running && !seen.unseen && status.last_seen.is_lost(now) {
                 tracing::warn!(%vm, "the guest does not answer at its address");
-                (seen.sightings, seen.unseen) = (Sightings::NONE, true);
+                seen.sightings = Sightings::NONE;
+                seen.unseen = true;
                 self.observations.publish(*vm, *seen);
             }
         }

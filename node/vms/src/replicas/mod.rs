@@ -63,7 +63,9 @@ impl Migrator {
     }
 
     async fn follow_replica(self: Arc<Self>, vm: VmId) {
-        let (queue, mut failures, mut before) = (self.jobs.queue(vm), 0, None);
+        let queue = self.jobs.queue(vm);
+        let mut failures = 0;
+        let mut before = None;
         loop {
             let (record, done) = match self.read(vm).await {
                 Ok(record) => {

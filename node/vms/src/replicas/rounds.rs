@@ -65,7 +65,8 @@ impl Migrator {
 
     /// Returns the age of the point that the replica has now, or the longest time if the next round is due at once.
     pub(crate) async fn round(&self, job: &Job, vm: &Vm, replica: &Replica, link: &dyn Link) -> Result<Duration> {
-        let (jobs, id) = (&self.jobs, vm.id);
+        let jobs = &self.jobs;
+        let id = vm.id;
         let _place = job.start(Work::Round).await?;
         let turn = job.start(Work::Job).await?;
         let here = jobs.ready_record(job).await?;

@@ -157,13 +157,16 @@ mod tests {
     async fn history_survives_a_restart_and_a_move() {
         let dir = tempfile::tempdir().unwrap();
         let open = |name| History::open(dir.path().join(name));
-        let (history, begin, vm) = (open("a"), Instant::now(), used(0, 1).vm);
+        let history = open("a");
+        let begin = Instant::now();
+        let vm = used(0, 1).vm;
         for round in 0..3 {
             history.add(begin + Duration::from_secs(30 * round), Timestamp(30_000 * round), &[used(round, 1)], None);
         }
         history.save().await.unwrap();
         std::fs::write(dir.path().join("b"), "damaged").unwrap();
-        let (restarted, target) = (open("a"), open("b"));
+        let restarted = open("a");
+        let target = open("b");
         target.take(vm, &restarted.pack(vm).unwrap());
         let rates = |history: &History, vm| {
             history.of(vm, UsageSpan::Hour).samples.iter().map(|one| one.disk_read).collect::<Vec<_>>()

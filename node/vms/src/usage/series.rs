@@ -48,7 +48,8 @@ impl Series {
         let sample = |&Point(at, counts, means): &Point| {
             let [cpu, memory, disk_read, disk_write, net_in, net_out] =
                 std::array::from_fn(|field| (counts[field] > 0).then(|| means[field].round() as u64));
-            let (cpu, memory) = (cpu.map(|percent| percent as u8), memory.map(ByteSize::bytes));
+            let cpu = cpu.map(|percent| percent as u8);
+            let memory = memory.map(ByteSize::bytes);
             UsageSample { at: Timestamp(at).into(), cpu, memory, disk_read, disk_write, net_in, net_out }
         };
         let samples = self.0[span as usize].iter().map(sample).collect();
@@ -61,7 +62,8 @@ mod tests {
     use super::*;
 
     fn sample(round: u64) -> UsageSample {
-        let (at, cpu) = (Timestamp(round * 30_000).into(), Some(if round.is_multiple_of(2) { 10 } else { 30 }));
+        let at = Timestamp(round * 30_000).into();
+        let cpu = Some(if round.is_multiple_of(2) { 10 } else { 30 });
         UsageSample { at, cpu, memory: None, disk_read: None, disk_write: None, net_in: None, net_out: Some(7) }
     }
 

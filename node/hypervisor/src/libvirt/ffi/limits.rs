@@ -35,7 +35,8 @@ impl Handle {
     }
 
     fn tune(&self, set: Tune, device: &str, mut parameters: Vec<sys::virTypedParameter>) -> Result<(), Error> {
-        let (device, count) = (CString::new(device).unwrap_or_default(), parameters.len() as c_int);
+        let device = CString::new(device).unwrap_or_default();
+        let count = parameters.len() as c_int;
         // SAFETY: the handle, the name, the parameters and their texts are valid for the call, which only reads them.
         let result = unsafe {
             set(self.0.as_ptr(), device.as_ptr(), parameters.as_mut_ptr(), count, sys::VIR_DOMAIN_AFFECT_LIVE)

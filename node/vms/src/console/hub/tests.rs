@@ -35,7 +35,8 @@ impl TestNode {
     /// A node with a running guest.
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (fake, stop) = (FakeHypervisor::default(), CancellationToken::new());
+        let fake = FakeHypervisor::default();
+        let stop = CancellationToken::new();
         let logs = SerialLogs::new(dir.path().to_owned());
         let name = "n1".parse().unwrap();
         let consoles = Consoles::start(name, Arc::new(fake.clone()), logs.clone(), stop.clone());
@@ -242,7 +243,8 @@ async fn slow_viewer_is_told_how_much_was_lost() {
     slow.greeted().await;
     quick.greeted().await;
     let mut guest = node.guest();
-    let (mut sent, mut seen) = (0, 0);
+    let mut sent = 0;
+    let mut seen = 0;
     // This is far more than the queue of one viewer holds; the other viewer gets all of it.
     for n in 0..2000 {
         let line = format!("line {n:04} {}\r\n", "x".repeat(990));
@@ -255,7 +257,8 @@ async fn slow_viewer_is_told_how_much_was_lost() {
             }
         }
     }
-    let (mut heard, mut lost) = (0, None);
+    let mut heard = 0;
+    let mut lost = None;
     let mut after = Vec::new();
     while lost.is_none() || !String::from_utf8_lossy(&after).contains("line 1999") {
         match slow.next_message().await.unwrap() {

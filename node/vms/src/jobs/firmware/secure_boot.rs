@@ -211,7 +211,8 @@ mod tests {
 
     #[test]
     fn keys_are_added_once_and_never_change() {
-        let (plain, db) = (debian("").unwrap(), KEYS[2].0);
+        let plain = debian("").unwrap();
+        let db = KEYS[2].0;
         assert_eq!(switch(&plain, false), None);
         let on = switch(&plain, true).unwrap();
         assert_eq!((on.len(), value(&on, ENABLED), switch(&on, true)), (plain.len(), vec![1], None));

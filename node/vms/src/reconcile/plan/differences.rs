@@ -141,7 +141,9 @@ impl Found {
         wanted: impl fmt::Display,
         way: Way,
     ) {
-        let (field, now, wanted) = (field.into(), now.to_string(), wanted.to_string());
+        let field = field.into();
+        let now = now.to_string();
+        let wanted = wanted.to_string();
         self.0.push(Difference { waiting, field, now, wanted, way });
     }
 }
@@ -151,7 +153,8 @@ fn at_start(why: impl Into<String>) -> Way {
 }
 
 fn cpus(vm: &Vm, live: &Live, found: &mut Found) {
-    let (now, wanted) = (live.cpus.current, vm.spec.cpus);
+    let now = live.cpus.current;
+    let wanted = vm.spec.cpus;
     if now == wanted {
         return;
     }
@@ -164,7 +167,8 @@ fn cpus(vm: &Vm, live: &Live, found: &mut Found) {
 }
 
 fn memory(vm: &Vm, live: &Live, found: &mut Found) {
-    let (now, wanted) = (live.memory, vm.spec.memory);
+    let now = live.memory;
+    let wanted = vm.spec.memory;
     if now.current != wanted {
         let way = if wanted <= now.most {
             Way::Now(Adjust::Memory(wanted))
@@ -295,14 +299,16 @@ fn or_none(text: &str) -> &str {
 }
 
 fn extras(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
-    let (has, wanted) = (&live.extras.fixed, domain_spec::fixed(vm, &seen.devices.sources));
+    let has = &live.extras.fixed;
+    let wanted = domain_spec::fixed(vm, &seen.devices.sources);
     for field in has.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
         let [now, wanted] = [has, &wanted].map(|of| of.get(field).map_or("none", String::as_str));
         if now != wanted {
             found.add(Waiting::Hardware, field, now, wanted, at_start("the guest's hardware is set when it starts"));
         }
     }
-    let (limit, rate) = (domain_spec::disk_limit(vm), domain_spec::net_rate(vm));
+    let limit = domain_spec::disk_limit(vm);
+    let rate = domain_spec::net_rate(vm);
     if let Some(other) = live.extras.disk_limits.iter().find(|has| **has != limit) {
         found.add(Waiting::Disks, "disk_rate", other, limit, Way::Now(Adjust::DiskLimit(limit)));
     }

@@ -140,9 +140,12 @@ fn undefined(state: DomainState) -> Observed {
 
 #[test]
 fn plan_for_a_guest_that_stopped_by_itself() {
-    let (on_failure, always, never) =
-        (policy(RestartPolicy::OnFailure), policy(RestartPolicy::Always), policy(RestartPolicy::Never));
-    let (on_failure, always, never) = (Some(&on_failure), Some(&always), Some(&never));
+    let on_failure = policy(RestartPolicy::OnFailure);
+    let always = policy(RestartPolicy::Always);
+    let never = policy(RestartPolicy::Never);
+    let on_failure = Some(&on_failure);
+    let always = Some(&always);
+    let never = Some(&never);
     let soon = Recent { restart_in: secs(4), ..idle() };
     let reported = Recent { reported_stopped: Some(Generation(2)), ..idle() };
     let off = |reason| all(Off(reason), 2, Some(2));
@@ -292,7 +295,9 @@ fn plan_for_pause_and_resume() {
     let pause = vm(2, Desired::Paused);
     let run = vm(2, Desired::Running);
     let stop = vm(2, Desired::Stopped);
-    let (pause, run, stop) = (Some(&pause), Some(&run), Some(&stop));
+    let pause = Some(&pause);
+    let run = Some(&run);
+    let stop = Some(&stop);
     let paused = |reason| all(Paused(reason), 2, Some(2));
     let resumed = |ago| Recent { resumed: Some(secs(ago)), ..idle() };
     check(

@@ -191,11 +191,14 @@ impl Proposer for Ports {
                     let Some(vm) = cluster.vms.get_mut(&vm) else {
                         return Err(ProposeFailure::Refused(Reject::NoSuchVm(vm)));
                     };
-                    let (actual, expected) = (vm.generation, expect.unwrap_or(vm.generation));
+                    let actual = vm.generation;
+                    let expected = expect.unwrap_or(vm.generation);
                     if expected != actual {
                         return Err(ProposeFailure::Refused(Reject::Stale { vm: vm.id, expected, actual }));
                     }
-                    (vm.desired, vm.grace, vm.generation) = (desired, grace, actual.next());
+                    vm.desired = desired;
+                    vm.grace = grace;
+                    vm.generation = actual.next();
                 }
                 other => panic!("reconcile never proposes {other:?}"),
             }

@@ -75,7 +75,9 @@ fn scenarios() -> Vec<Scenario> {
             name: "resize",
             act: |world, vm| {
                 world.change(vm, |vm| {
-                    (vm.spec.cpus, vm.spec.memory, vm.spec.disk) = (2, ByteSize::mib(512), ByteSize::gib(20));
+                    vm.spec.cpus = 2;
+                    vm.spec.memory = ByteSize::mib(512);
+                    vm.spec.disk = ByteSize::gib(20);
                 });
             },
             ends: Some((Running, 2)),
@@ -197,7 +199,8 @@ impl<'a> Run<'a> {
 
     /// True if the VM is as desired and no work is left.
     async fn is_done(&self) -> bool {
-        let (world, vm) = (&self.world, self.vm);
+        let world = &self.world;
+        let vm = self.vm;
         let Disks { roots, data } = world.disks(vm).await;
         let names: Vec<_> = data.into_keys().map(|disk| disk.name.to_string()).collect();
         if !roots.keys().eq(self.scenario.left.0) || names != self.scenario.left.1 {

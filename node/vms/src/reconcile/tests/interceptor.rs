@@ -90,7 +90,8 @@ impl Interceptor {
 
     pub(super) fn heal(&self) {
         let mut script = lock(&self.script);
-        (script.armed, script.struck) = (None, None);
+        script.armed = None;
+        script.struck = None;
         self.halted.send_replace(false);
         self.healed.send_replace(true);
     }

@@ -113,7 +113,8 @@ fn scenarios() -> [Scenario; 6] {
         Scenario {
             name: "more",
             act: |vm| {
-                (vm.spec.cpus, vm.spec.disk) = (2, ByteSize::gib(2));
+                vm.spec.cpus = 2;
+                vm.spec.disk = ByteSize::gib(2);
                 vm.spec.hardware.disks.push(disk("more", 1));
             },
             ends: Some((Running, 2)),
@@ -164,7 +165,9 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     /// Prepares everything up to the scenario's operation.
     async fn start(environment: &'a Environment, scenario: &'a Scenario) -> Self {
-        let (interceptor, ports, vm) = (Interceptor::new(), Ports::new(), samples::vm(SEED).id);
+        let interceptor = Interceptor::new();
+        let ports = Ports::new();
+        let vm = samples::vm(SEED).id;
         let mut run = Self { environment, scenario, interceptor, ports, reconciler: None, vm };
         run.begin();
         if scenario.made {
@@ -182,7 +185,8 @@ impl<'a> Run<'a> {
 
     /// Starts waifud, or starts it again.
     fn begin(&mut self) {
-        let (interceptor, environment) = (&self.interceptor, self.environment);
+        let interceptor = &self.interceptor;
+        let environment = self.environment;
         let services = Services {
             jobs: Arc::new(crate::reconcile::NoDiskJobs),
             hypervisor: interceptor.hypervisor(Arc::new(environment.hypervisor())),
@@ -212,7 +216,8 @@ impl<'a> Run<'a> {
 
     fn add(&self) {
         let mut vm = samples::vm(SEED);
-        (vm.spec.memory, vm.spec.disk) = (ByteSize::mib(256), ByteSize::gib(1));
+        vm.spec.memory = ByteSize::mib(256);
+        vm.spec.disk = ByteSize::gib(1);
         vm.spec.hardware.disks = vec![disk("keep", 0)];
         self.ports.add(vm);
     }
@@ -239,7 +244,9 @@ impl<'a> Run<'a> {
 
     /// Describes what is not as desired, if anything.
     async fn amiss(&self) -> Option<String> {
-        let (environment, vm, Scenario { ends, disk_life, disks, .. }) = (self.environment, self.vm, self.scenario);
+        let environment = self.environment;
+        let vm = self.vm;
+        let Scenario { ends, disk_life, disks, .. } = self.scenario;
         if !self.is_settled(*ends) {
             return Some("the daemon still has work to do".to_owned());
         }

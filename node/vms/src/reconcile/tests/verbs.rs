@@ -48,7 +48,9 @@ async fn disks(world: &World, vm: VmId) -> Vec<String> {
 async fn a_running_guest_takes_up_what_it_can() {
     let (world, vm) = running().await;
     world.change(vm, |vm| {
-        (vm.spec.cpus, vm.spec.memory, vm.spec.disk) = (2, ByteSize::mib(512), ByteSize::gib(20));
+        vm.spec.cpus = 2;
+        vm.spec.memory = ByteSize::mib(512);
+        vm.spec.disk = ByteSize::gib(20);
         vm.spec.hardware.disks = vec![data("a", 0, 1)];
         vm.spec.hardware.cd = Some(ImageRef { template: "installer".parse().unwrap(), version: samples::cd().version });
         vm.spec.hardware.bridges = vec!["br0".parse().unwrap()];
@@ -79,7 +81,8 @@ async fn a_running_guest_takes_up_what_it_can() {
 async fn changes_impossible_while_running_wait_for_the_next_start() {
     let (mut world, vm) = running().await;
     world.change(vm, |vm| {
-        (vm.spec.cpus, vm.spec.memory) = (8, ByteSize::gib(2));
+        vm.spec.cpus = 8;
+        vm.spec.memory = ByteSize::gib(2);
         vm.spec.hardware.firmware = Firmware::Uefi;
     });
     world.seen(vm, VmState::Running, 2).await;
@@ -125,7 +128,8 @@ async fn stopped_guest_gets_all_changes_at_its_next_start() {
     world.set_power(vm, Desired::Stopped);
     world.seen(vm, VmState::Stopped, 2).await;
     world.change(vm, |vm| {
-        (vm.spec.cpus, vm.spec.disk) = (8, ByteSize::gib(30));
+        vm.spec.cpus = 8;
+        vm.spec.disk = ByteSize::gib(30);
         vm.spec.hardware.disks = vec![data("a", 0, 1)];
     });
     world.seen(vm, VmState::Stopped, 3).await;

@@ -150,7 +150,8 @@ fn first_release(mut seen: Observed) -> Observed {
 /// The domain is recorded as satisfying generation 2.
 fn noted(mut seen: Observed) -> Observed {
     if let Some(domain) = &mut seen.domain {
-        (domain.defined, domain.started) = (Some(Generation(2)), Some(Generation(2)));
+        domain.defined = Some(Generation(2));
+        domain.started = Some(Generation(2));
     }
     seen
 }
@@ -170,7 +171,8 @@ fn data(slot: u8, name: &str) -> DataDisk {
 fn plan_for_data_disks() {
     let without = vm(1, Desired::Running);
     let with = |disks: &[DataDisk]| changed(|vm| vm.spec.hardware.disks = disks.to_vec());
-    let (a, other) = (with(&[data(0, "a")]), with(&[data(0, "b")]));
+    let a = with(&[data(0, "a")]);
+    let other = with(&[data(0, "b")]);
     let again = [DataDisk { born: Generation(2), ..data(0, "a") }];
     let stopped_again = Vm { desired: Desired::Stopped, ..with(&again) };
     let again = with(&again);
@@ -186,7 +188,8 @@ fn plan_for_data_disks() {
     let detached = |vm: &Vm| Observed { disks: live(vm).disks, ..live(&without) };
     let still_used = tried(&[(Adjust::Detach(0), Attempt::Requested(secs(30)))]);
     let stopped = |disks: &[DataDisk]| Vm { desired: Desired::Stopped, ..with(disks) };
-    let (stopped_with, stopped_without) = (stopped(&[data(0, "a")]), stopped(&[]));
+    let stopped_with = stopped(&[data(0, "a")]);
+    let stopped_without = stopped(&[]);
     check(
         &[
             ("added, not created", Some(&a), live(&without), idle()),

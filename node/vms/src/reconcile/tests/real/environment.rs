@@ -110,7 +110,8 @@ pub(super) struct Environment {
 
 impl Environment {
     pub(super) async fn new() -> Self {
-        let (uri, dir) = (env("WAIFUD_TEST_LIBVIRT_URI"), tempfile::tempdir().unwrap());
+        let uri = env("WAIFUD_TEST_LIBVIRT_URI");
+        let dir = tempfile::tempdir().unwrap();
         for part in ["disks", "consoles"] {
             fs::create_dir(dir.path().join(part)).unwrap();
         }

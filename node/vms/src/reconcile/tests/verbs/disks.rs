@@ -33,7 +33,8 @@ async fn missing_disks_are_never_replaced_by_empty_ones() {
         assert_eq!(world.disks(vm).await, waifud_storage::volumes::Disks::default());
         let status = world.reconciler().status(vm).unwrap();
         let shown = status.hold.map(|hold| hold.to_string()).or(status.failure.map(|failure| failure.error)).unwrap();
-        let (mount, reinit) = (shown.find("mount"), shown.find("reinit"));
+        let mount = shown.find("mount");
+        let reinit = shown.find("reinit");
         assert!(mount.is_some() && mount < reinit, "the likely cause comes first: {shown}");
         world.volumes.put_back(lost);
         world.seen(vm, VmState::Running, 2).await;
