@@ -21,7 +21,7 @@ use waifud_model::{
     vm::{Desired, Mac, Vm, VmSpec},
 };
 
-fn nas() -> TargetName {
+pub(crate) fn nas() -> TargetName {
     "nas".parse().unwrap()
 }
 
@@ -29,7 +29,7 @@ fn node(n: u8) -> Actor {
     Actor::Node(node_id(n))
 }
 
-fn set_target(name: &str, repository: &str) -> BackupCommand {
+pub(crate) fn set_target(name: &str, repository: &str) -> BackupCommand {
     let access = Access {
         location: "/mnt/nas".to_owned(),
         password: "hunter2".to_owned(),
@@ -52,7 +52,7 @@ fn id(n: u8) -> Sha256 {
 }
 
 /// A scheduled backup of VM 0.
-fn backup(n: u8) -> Backup {
+pub(crate) fn backup(n: u8) -> Backup {
     Backup {
         id: id(n),
         target: nas(),

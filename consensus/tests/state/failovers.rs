@@ -14,7 +14,7 @@ use waifud_model::{
     vm::Vm,
 };
 
-fn set_pools(node: u8, id: &str) -> Command {
+pub(crate) fn set_pools(node: u8, id: &str) -> Command {
     let pool =
         PoolRecord { kind: PoolKind::Rbd, id: id.to_owned(), capacity: ByteSize::gib(500), chains_snapshots: false };
     Command::Storage(StorageCommand::SetPools { node: node_id(node), pools: [("ceph".parse().unwrap(), pool)].into() })

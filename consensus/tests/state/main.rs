@@ -20,6 +20,7 @@ mod imports;
 mod levels;
 mod limits;
 mod migrations;
+mod moving_scenario;
 mod property;
 mod reference;
 mod replicas;

@@ -2,6 +2,7 @@
 
 use crate::{
     fixture::*,
+    moving_scenario,
     reference::{Reference, plain},
     scenario::logs,
 };
@@ -14,6 +15,7 @@ use proptest::{
 use std::{collections::BTreeMap, path::Path};
 use waifud_consensus::state::{self, Accepted, ApplyCache, EventQuery, View, VmBrief};
 use waifud_model::{
+    backup::Backup,
     command::{Command, Envelope},
     digest::Blake3,
     ids::{Generation, VmId},
@@ -109,6 +111,9 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
     let events = view.events(&EventQuery::first(u32::MAX)).unwrap();
     let traces: Vec<_> = events.iter().map(|e| (e.index, e.seq, e.subject.clone(), e.kind)).collect();
     prop_assert_eq!(&traces, &model.events);
+    let fate = |backup: &Backup| (backup.id, (backup.deleted, backup.scheduled, backup.proof.damage.clone()));
+    let backups: BTreeMap<_, _> = view.backups().unwrap().iter().map(fate).collect();
+    prop_assert_eq!(backups, model.backups.all.values().map(fate).collect::<BTreeMap<_, _>>());
     for name in (0..2).map(template) {
         prop_assert_eq!(view.newest_version(&name).unwrap().map(|v| v.version), model.newest(&name));
     }
@@ -119,12 +124,14 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
         prop_assert_eq!(on.len(), expected.count());
         prop_assert!(on.windows(2).all(|pair| pair[0].name < pair[1].name));
         let reserved = view.reserved(node.id).unwrap();
-        prop_assert_eq!(reserved.vms as usize, on.len());
-        let counted = on.iter().filter(|vm| !model.is_second_level() || vm.desired != Desired::Stopped);
-        prop_assert_eq!(reserved.cpus, counted.map(|vm| u64::from(vm.spec.cpus)).sum::<u64>());
-        let qemu = ByteSize::mib(if model.is_second_level() { 80 * on.len() as u64 } else { 0 });
-        prop_assert_eq!(reserved.memory, on.iter().map(|vm| vm.spec.memory_promised()).sum::<ByteSize>() + qemu);
-        prop_assert_eq!(reserved.disk, on.iter().map(|vm| vm.spec.allocated_in(&Default::default())).sum());
+        let held = model.held_on(node.id);
+        let replicas = model.state.vms.values().filter(|vm| vm.has_replica_on(node.id)).count();
+        prop_assert_eq!(reserved.vms as usize, held.len() - replicas);
+        let counted = held.iter().filter(|(_, desired)| !model.is_second_level() || *desired != Desired::Stopped);
+        prop_assert_eq!(reserved.cpus, counted.map(|(vm, _)| u64::from(vm.spec.cpus)).sum::<u64>());
+        let qemu = ByteSize::mib(if model.is_second_level() { 80 * held.len() as u64 } else { 0 });
+        prop_assert_eq!(reserved.memory, held.iter().map(|(vm, _)| vm.spec.memory_promised()).sum::<ByteSize>() + qemu);
+        prop_assert_eq!(reserved.disk, held.iter().map(|(vm, _)| vm.spec.allocated_in(&Default::default())).sum());
         prop_assert_eq!(view.reserved_by_node().unwrap().get(&node.id).copied(), Some(reserved));
     }
     for vm in model.state.vms.values() {
@@ -165,6 +172,11 @@ fn batched(path: &Path, log: &[Envelope], batches: &[(usize, usize)], together: 
 proptest! {
     #[test]
     fn apply_matches_the_reference_model(log in logs()) {
+        compare(&log)?;
+    }
+
+    #[test]
+    fn moves_failovers_and_backups_match_the_reference_model(log in moving_scenario::logs()) {
         compare(&log)?;
     }
 }

@@ -21,7 +21,7 @@ use waifud_model::{
 pub(super) fn amounts(spec: &VmSpec, takes_cpus: bool) -> [(Resource, u64); 3] {
     let memory = spec.hardware.memory_max.map_or(spec.memory, |most| most.max(spec.memory));
     let disks: u64 = spec.hardware.disks.iter().map(|disk| disk.size.as_bytes()).sum();
-    let root = if spec.hardware.pool.is_outside() { 0 } else { spec.disk.as_bytes() };
+    let root = if spec.hardware.pool.is_default() { spec.disk.as_bytes() } else { 0 };
     [
         (Resource::Cpus, if takes_cpus { spec.cpus.into() } else { 0 }),
         (Resource::Memory, memory.as_bytes()),
@@ -168,6 +168,12 @@ impl Reference {
         self.images(&vm.spec)?;
         let node = self.node(vm.node)?;
         self.room(&node, &vm.spec, vm.desired, Some(&before))?;
+        if let Some(replica) = &vm.moves.replica {
+            self.room(&self.node(replica.node)?, &vm.spec, Desired::Stopped, Some(&before))?;
+        }
+        if vm.moves.current.is_some() && amounts(&vm.spec, true) != amounts(&before.spec, true) {
+            return Err(Reject::Migrating(id));
+        }
         Ok(self.changed_vm(&before, vm))
     }
 

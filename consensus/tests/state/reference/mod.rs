@@ -1,9 +1,11 @@
 //! A reference model of the same rules, with maps and loops instead of a database. It shares only the data types with
 //! apply.
 
+mod backups;
 mod cas;
 mod changes;
 mod imports;
+mod moves;
 mod net_peers;
 mod nodes;
 mod scope;
@@ -40,6 +42,7 @@ pub(crate) type Trace = (u64, u32, Subject, EventKind);
 pub(crate) struct Reference {
     pub(crate) state: ClusterState,
     pub(crate) events: Vec<Trace>,
+    pub(crate) backups: backups::Backups,
     /// Nodes that once reported less capacity than before. Only these may be overbooked.
     pub(crate) shrunk: BTreeSet<NodeId>,
     requests: BTreeMap<(String, String), Remembered>,
@@ -194,7 +197,10 @@ impl Reference {
                 Ok(self.changed(Node { mesh: Some(*end), ..old }))
             }
             Command::SetCordon { node, cordoned } => {
-                let old = self.node(*node)?;
+                let mut old = self.node(*node)?;
+                if !cordoned && old.evacuation.take().is_some() {
+                    self.forget_home(*node);
+                }
                 Ok(self.changed(Node { cordoned: *cordoned, ..old }))
             }
             Command::RemoveNode { node, force } => self.remove_node(*node, *force),
@@ -289,6 +295,7 @@ impl Reference {
                 if vm.spec.protected {
                     return Err(Reject::Protected(vm.id));
                 }
+                let vm = self.without_move(vm);
                 let vm = self.with_deletion(vm);
                 Ok(self
                     .put(Vm { phase: Phase::Deleting, delete_now: vm.delete_now || *now, ..vm }, EventKind::Deleting))
@@ -312,9 +319,9 @@ impl Reference {
             }
             Command::Template(command) => self.template_command(&who, command),
             Command::Storage(command) => self.storage_command(command),
-            Command::Backup(_) | Command::Migration(_) | Command::Host(_) => {
-                unreachable!("files of their own test these")
-            }
+            Command::Backup(command) => self.backup_command(command),
+            Command::Migration(command) => self.move_command(command),
+            Command::Host(_) => unreachable!("a file of its own tests these"),
             Command::ChangeTemplateVersion(change) => self.change_version(change),
             Command::DeleteTemplate { template, version } => self.delete_template(template, *version),
             Command::ReportVmEvents(reports) => self.reports(who, reports),
@@ -336,11 +343,9 @@ impl Reference {
     /// The permissions as one table.
     fn may(&self, who: &Who, command: &Command) -> Result<(), Reject> {
         let (role, owner) = match command {
-            Command::InitCluster(_)
-            | Command::Session(_)
-            | Command::Backup(_)
-            | Command::Migration(_)
-            | Command::Host(_) => return Ok(()),
+            Command::InitCluster(_) | Command::Session(_) | Command::Host(_) => return Ok(()),
+            Command::Backup(command) => (backups::role(command), None),
+            Command::Migration(command) => self.move_permission(command)?,
             Command::Template(_) if !self.is_second_level() => return Err(bad("template")),
             Command::Template(command) => upstreams::permission(who, command),
             Command::Storage(command) => self.storage_permission(who, command)?,

@@ -1,6 +1,6 @@
 //! The reference model's rules for members.
 
-use super::Reference;
+use super::{Reference, bad, moves::is_on_ceph};
 use std::collections::BTreeSet;
 use waifud_model::{
     command::{NewNode, Reply},
@@ -9,7 +9,7 @@ use waifud_model::{
     labels::Labels,
     node::Node,
     reject::Reject,
-    vm::Vm,
+    vm::{Phase, Vm},
 };
 
 impl Reference {
@@ -86,6 +86,16 @@ impl Reference {
         let mut vms: Vec<Vm> = self.state.vms.values().filter(|vm| vm.node == id).cloned().collect();
         if !vms.is_empty() && !force {
             return Err(Reject::NodeHasVms { node: id, count: vms.len() as u32 });
+        }
+        if vms.iter().any(|vm| vm.phase == Phase::Live && (vm.moves.replica.is_some() || is_on_ceph(vm))) {
+            return Err(bad("force"));
+        }
+        self.forget_home(id);
+        let mut replicated: Vec<Vm> = self.state.vms.values().filter(|vm| vm.has_replica_on(id)).cloned().collect();
+        replicated.sort_by_key(|vm| vm.name.clone());
+        for mut vm in replicated {
+            vm.moves.replica = None;
+            self.put(vm, EventKind::Changed);
         }
         vms.sort_by_key(|vm| vm.name.clone());
         for vm in vms {

@@ -63,13 +63,7 @@ impl Reference {
         }
     }
 
-    fn restore(&mut self, before: &Vm, snapshot: SnapshotId, disks: &DiskSet) -> Result<Reply, Reject> {
-        if before.spec.protected {
-            return Err(Reject::Protected(before.id));
-        }
-        if before.spec.hardware.pool.is_outside() {
-            return Err(bad("pool"));
-        }
+    pub(super) fn with_disks(&self, before: &Vm, snapshot: SnapshotId, disks: &DiskSet) -> Vm {
         let (disk_life, born) = (before.disk_life + 1, Generation(before.generation.0 + 1));
         let mut vm = Vm { disk_life, instance: disks.instance, ..before.clone() };
         let is_known = self.versions(&disks.image.template).contains(&disks.image.version);
@@ -79,6 +73,17 @@ impl Reference {
         vm.history.highest_instance = before.instance.max(before.history.highest_instance);
         vm.history.restore = Some(Restore { snapshot, disk_life, born });
         vm.history.remember(DiskSet::of(before));
+        vm
+    }
+
+    fn restore(&mut self, before: &Vm, snapshot: SnapshotId, disks: &DiskSet) -> Result<Reply, Reject> {
+        if before.spec.protected {
+            return Err(Reject::Protected(before.id));
+        }
+        if before.spec.hardware.pool.is_outside() {
+            return Err(bad("pool"));
+        }
+        let mut vm = self.with_disks(before, snapshot, disks);
         let restored = before.history.restore.map(|restore| restore.born);
         for old in before.spec.hardware.disks.iter().filter(|_| self.is_at_third_level()) {
             let successor = disks.data.iter().find(|disk| disk.name == old.name);

@@ -97,15 +97,18 @@ impl Reference {
 
     /// Checks that the node has enough capacity for what the VM needs in addition to `before`.
     pub(super) fn room(&self, node: &Node, spec: &VmSpec, desired: Desired, before: Option<&Vm>) -> Result<(), Reject> {
-        let others =
-            || self.state.vms.values().filter(|vm| vm.node == node.id && Some(vm.id) != before.map(|vm| vm.id));
+        let mut others = self.held_on(node.id);
+        if let Some(own) = others.iter().position(|(vm, _)| Some(vm.id) == before.map(|vm| vm.id)) {
+            others.remove(own);
+        }
         // Since feature level 2, each VM needs memory for QEMU, this one too.
-        let qemu = if self.is_second_level() { (others().count() as u64 + 1) * (80 << 20) } else { 0 };
+        let qemu = if self.is_second_level() { (others.len() as u64 + 1) * (80 << 20) } else { 0 };
         let capacity = &node.capacity;
         let has = [u64::from(capacity.cpus), capacity.memory.as_bytes(), capacity.disk.as_bytes()];
         let takes_cpus = self.counts_cpus(desired);
         for (n, (resource, wanted)) in amounts(spec, takes_cpus).into_iter().enumerate() {
-            let taken: u64 = others().map(|vm| amounts(&vm.spec, self.counts_cpus(vm.desired))[n].1).sum();
+            let taken: u64 =
+                others.iter().map(|(vm, desired)| amounts(&vm.spec, self.counts_cpus(*desired))[n].1).sum();
             let used = if resource == Resource::Memory { taken + qemu } else { taken };
             let free = u64::saturating_sub(has[n], used);
             if wanted > free && before.is_none_or(|before| amounts(&before.spec, takes_cpus)[n].1 < wanted) {
