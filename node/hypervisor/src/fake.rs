@@ -13,6 +13,8 @@ mod migration;
 mod outside;
 pub mod sample;
 
+pub use outside::HypervisorOp;
+
 use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, FirmwareFiles,
     ForeignDomain, Health, Hypervisor, HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
@@ -48,30 +50,6 @@ const DEADLINE: Duration = Duration::from_secs(25);
 /// Enough for any test script. Tests may also let a reader lag behind.
 const EVENTS: usize = 256;
 
-/// The operations that can be made to fail and are recorded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HypervisorOp {
-    List,
-    Find,
-    Agent,
-    Usage,
-    Define,
-    Start,
-    NoteCloudInit,
-    Shutdown,
-    ForceStop,
-    Suspend,
-    Resume,
-    Adjust,
-    Undefine,
-    Console,
-    Screen,
-    /// The calls of [`BlockJobs`](super::BlockJobs) for one guest.
-    Disks,
-    /// The calls of [`ForeignDomains`](super::ForeignDomains).
-    Foreign,
-}
-
 #[derive(Debug)]
 struct World {
     guests: BTreeMap<VmId, Guest>,
@@ -88,8 +66,8 @@ struct World {
     loses_events: bool,
     down: bool,
     pretending: BTreeSet<HypervisorOp>,
-    /// A planted bug: guests that arrive from another host run at once.
-    resumes_arrivals: bool,
+    /// A planted bug: guests run at once when they should begin paused.
+    runs_at_once: bool,
     lines: Lines,
     agents: Agents,
 }
@@ -118,7 +96,7 @@ impl Default for FakeHypervisor {
             loses_events: false,
             down: false,
             pretending: BTreeSet::new(),
-            resumes_arrivals: false,
+            runs_at_once: false,
             lines: Lines::default(),
             agents: Agents::default(),
         };
@@ -279,6 +257,7 @@ impl Hypervisor for FakeHypervisor {
             let world = lock(&self.world);
             (world.volumes.clone(), world.files.clone(), world.clock.as_ref().map(|clock| clock.now()))
         };
+        let runs_at_once = lock(&self.world).runs_at_once;
         let began = self.with(vm, |guest| {
             let off = !guest.state.is_active();
             if let (true, Some(files), Some(spec)) = (off, &files, &guest.spec) {
@@ -289,7 +268,7 @@ impl Hypervisor for FakeHypervisor {
                 guest.boot(volumes.as_deref());
                 guest.with_disks(vm, |_| Ok(()))?;
                 guest.note_start(now);
-                if mode == StartMode::Paused {
+                if mode == StartMode::Paused && !runs_at_once {
                     guest.state = DomainState::Paused(PauseReason::Asked);
                 }
             }

@@ -53,7 +53,7 @@ pub(super) async fn set_up(interface: &str, subnet: Ipv4Net) -> Result<(), Netwo
 /// Sets the host's ends of the guests' network cards with these addresses up or down. Returns whether one was not so before.
 ///
 /// libvirt may not answer about such a guest. It gives a card's end the same address, but for the first byte.
-pub async fn switch_ports(cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
+pub(crate) async fn switch_ports(cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
     let netlink = Netlink::open().map_err(NetworkError::Ports)?;
     let mut links: Vec<_> = netlink.link().get().execute().try_collect().await.map_err(NetworkError::Ports)?;
     let is_port = |attribute: &LinkAttribute| match attribute {

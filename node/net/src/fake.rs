@@ -19,6 +19,7 @@ pub enum NetworkOp {
 pub struct FakeNetwork {
     reservations: Mutex<BTreeSet<Reservation>>,
     pub seen_guests: Mutex<Vec<SeenGuest>>,
+    pub cut_off: Mutex<BTreeSet<Mac>>,
     pub faults: Faults<NetworkOp>,
 }
 
@@ -54,6 +55,17 @@ impl GuestNetwork for FakeNetwork {
     async fn seen_guests(&self) -> Result<Vec<SeenGuest>, NetworkError> {
         self.meet(NetworkOp::SeenGuest).await?;
         Ok(lock(&self.seen_guests).clone())
+    }
+
+    async fn switch_ports(&self, cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
+        let mut cut_off = lock(&self.cut_off);
+        let before = cut_off.len();
+        if is_up {
+            cut_off.retain(|card| !cards.contains(card));
+        } else {
+            cut_off.extend(cards);
+        }
+        Ok(cut_off.len() != before)
     }
 
     fn attachment(&self) -> Attachment {

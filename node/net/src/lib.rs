@@ -30,7 +30,7 @@ mod upkeep;
 pub mod vlans;
 mod xml;
 
-pub use addresses::{reach_by, switch_ports};
+pub use addresses::reach_by;
 pub use layout::{Access, CARD_TAP, DOMAIN, FILTER, MESH, METADATA, NETWORK, NetworkLayout};
 pub use libvirt::{LibvirtNetwork, Setup, bridge_with_guests};
 pub use mesh::{Members, OwnNetwork};
@@ -98,6 +98,9 @@ pub trait GuestNetwork: Send + Sync + Debug {
     async fn ask(&self, _: &[Ipv4Addr]) -> Result<(), NetworkError> {
         Ok(())
     }
+
+    /// Connects the cards with these addresses, or cuts them off, without libvirt. Returns whether one was not so before.
+    async fn switch_ports(&self, cards: &[Mac], is_up: bool) -> Result<bool, NetworkError>;
 
     /// The settings for domains that connect to this network.
     fn attachment(&self) -> Attachment;

@@ -351,6 +351,10 @@ impl GuestNetwork for LibvirtNetwork {
         neighbours::ask(&self.firewall.layout.bridge, addresses).await
     }
 
+    async fn switch_ports(&self, cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
+        crate::addresses::switch_ports(cards, is_up).await
+    }
+
     fn attachment(&self) -> Attachment {
         Attachment { network: NETWORK.to_owned(), filter: FILTER.to_owned(), mtu: self.firewall.layout.mtu }
     }

@@ -224,6 +224,7 @@ impl VmService {
         let jobs = Arc::new(Jobs::new(
             pools.clone(),
             hypervisor.clone(),
+            machine.network.clone(),
             consensus.clone(),
             proposer.clone(),
             notes.clone(),

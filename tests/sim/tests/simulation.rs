@@ -43,7 +43,14 @@ fn invariants_hold_under_random_faults() {
 
 #[test]
 fn ledger_of_the_whole_product_holds() {
-    let all = [("--ledger", "8"), ("--moves", "16"), ("--replicas", "4"), ("--backups", "4"), ("--rounds", "40")];
+    let all = [
+        ("--ledger", "8"),
+        ("--moves", "16"),
+        ("--replicas", "4"),
+        ("--backups", "4"),
+        ("--failovers", "6"),
+        ("--rounds", "40"),
+    ];
     for (scenario, seeds) in all {
         let output = simulate(&[scenario, "--seeds", seeds]);
         println!("{}", output_text(&output));

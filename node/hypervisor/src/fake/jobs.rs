@@ -21,6 +21,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{
     GuestStep, Merge,
+    fake_ceph::OpenImage,
     fake_files::{Chain, FakeFiles, Layer},
 };
 
@@ -34,14 +35,26 @@ const LOOKS: u64 = 6;
 #[derive(Debug, Default)]
 pub(super) struct OpenDisks {
     pub(super) chains: BTreeMap<Option<u8>, Chain>,
+    images: BTreeMap<Option<u8>, OpenImage>,
     job: Option<(GuestStep, u64)>,
 }
 
 impl OpenDisks {
     pub(super) fn open(files: &FakeFiles, spec: &DomainSpec) -> io::Result<Self> {
         let all = spec.disks.iter().map(|extra| (Some(extra.slot), &extra.disk)).chain([(None, &spec.disk)]);
-        let chains = all.map(|(slot, disk)| Ok((slot, files.open_chain(&disk.path, true)?)));
-        Ok(Self { chains: chains.collect::<io::Result<_>>()?, job: None })
+        let mut open = Self::default();
+        for (slot, disk) in all {
+            match files.ceph.as_ref().zip(disk.remote.as_ref()) {
+                Some((ceph, remote)) => drop(open.images.insert(slot, ceph.open(remote)?)),
+                None => drop(open.chains.insert(slot, files.open_chain(&disk.path, true)?)),
+            }
+        }
+        Ok(open)
+    }
+
+    fn paths(&self) -> BTreeSet<PathBuf> {
+        let files = self.chains.values().flat_map(Chain::paths).map(Path::to_owned);
+        files.chain(self.images.values().map(|image| image.path.clone())).collect()
     }
 
     pub(super) fn adjust(&mut self, files: &FakeFiles, adjustment: &Adjustment) -> io::Result<()> {
@@ -118,6 +131,9 @@ impl Guest {
     pub(super) fn with_disks<T>(&mut self, vm: VmId, work: impl FnOnce(&mut OpenDisks) -> io::Result<T>) -> Result<T> {
         let result = work(&mut self.open).map_err(refused(vm))?;
         for live in self.running.iter_mut().flat_map(|(_, disks)| disks) {
+            if let Some(image) = self.open.images.get(&live.slot) {
+                live.size = ByteSize::bytes(image.size);
+            }
             let Some(chain) = self.open.chains.get(&live.slot) else { continue };
             let top = chain.paths().next().unwrap_or(&live.path).to_owned();
             if let Some(spec) = &mut self.spec {
@@ -176,6 +192,14 @@ impl FakeHypervisor {
         written == Some(true)
     }
 
+    /// The address from which a running guest writes to its root disk on Ceph, if it can.
+    pub fn ceph_writer(&self, vm: VmId) -> Option<usize> {
+        let world = lock(&self.world);
+        let image =
+            world.guests.get(&vm).filter(|guest| guest.state == DomainState::Running)?.open.images.get(&None)?;
+        image.can_write().then_some(image.address)
+    }
+
     /// Runs all merges and copies until they end or wait for a pivot.
     pub fn let_jobs_run(&self) {
         for guest in lock(&self.world).guests.values_mut() {
@@ -200,9 +224,7 @@ impl FakeHypervisor {
 #[async_trait]
 impl BlockJobs for FakeHypervisor {
     async fn open_files(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
-        let files =
-            |open: &mut OpenDisks| Ok(open.chains.values().flat_map(Chain::paths).map(Path::to_owned).collect());
-        Ok(self.on_disks(vm, files).await?.unwrap_or_default())
+        Ok(self.on_disks(vm, |open| Ok(open.paths())).await?.unwrap_or_default())
     }
 
     async fn disk_files(&self) -> Result<BTreeSet<PathBuf>> {

@@ -54,9 +54,9 @@ fn pack(guest: &Guest, outbound: &Outbound) -> io::Result<Parcel> {
 }
 
 impl FakeHypervisor {
-    /// Plants a bug: guests that arrive from another host run before the cluster has recorded that.
-    pub fn resume_arrivals(&self) {
-        lock(&self.world).resumes_arrivals = true;
+    /// Plants a bug: guests run before the cluster has recorded their arrival, and before Ceph has registered them.
+    pub fn run_at_once(&self) {
+        lock(&self.world).runs_at_once = true;
     }
 
     async fn take_guest(self, vm: VmId, mut line: DuplexStream) -> io::Result<()> {
@@ -72,7 +72,7 @@ impl FakeHypervisor {
             }
             guest.with_disks(vm, |_| Ok(())).map_err(io::Error::other)?;
             guest.state =
-                if world.resumes_arrivals { DomainState::Running } else { DomainState::Paused(PauseReason::Asked) };
+                if world.runs_at_once { DomainState::Running } else { DomainState::Paused(PauseReason::Asked) };
             if world.down || world.guests.contains_key(&vm) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }

@@ -1,7 +1,7 @@
 //! Test scripts for events that waifud did not cause: what happens inside guests, what other tools do, and failures
 //! of the hypervisor.
 
-use super::{FakeHypervisor, Guest, HypervisorOp};
+use super::{FakeHypervisor, Guest};
 use crate::{
     Adjustment, Cause, DomainEventKind, DomainSpec, DomainState, Health, HypervisorError, OffReason, PauseReason,
 };
@@ -9,6 +9,30 @@ use std::{sync::Arc, time::Duration};
 use waifud_common::{clock::Clock, mutex::lock};
 use waifud_model::ids::VmId;
 use waifud_storage::volumes::fake::FakeVolumes;
+
+/// The operations that can be made to fail and are recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HypervisorOp {
+    List,
+    Find,
+    Agent,
+    Usage,
+    Define,
+    Start,
+    NoteCloudInit,
+    Shutdown,
+    ForceStop,
+    Suspend,
+    Resume,
+    Adjust,
+    Undefine,
+    Console,
+    Screen,
+    /// The calls of [`BlockJobs`](crate::BlockJobs) for one guest.
+    Disks,
+    /// The calls of [`ForeignDomains`](crate::ForeignDomains).
+    Foreign,
+}
 
 impl FakeHypervisor {
     /// Connects the guests to the disks of these volumes, with their sizes; without this, all disks are empty.

@@ -107,6 +107,7 @@ pub struct FakeFiles {
     /// How long a copy or a merge takes for each sector, by tokio's clock.
     pub pace: Duration,
     pub flaw: Option<Flaw>,
+    pub ceph: Option<super::fake_ceph::FakeCeph>,
     /// The files that the flaw has reported.
     seen: Arc<Mutex<Vec<PathBuf>>>,
     /// The files that it has received. They stay open, so that no other file gets their inodes.
@@ -114,9 +115,11 @@ pub struct FakeFiles {
 }
 
 impl FakeFiles {
-    /// As [`Pools::open`]. Named pools must be directories.
+    /// As [`Pools::open`]. Named pools must be directories, or on its Ceph.
     pub fn pools(&self, dir: &Path, reserve: Option<ByteSize>) -> Result<Pools> {
-        Pools::open_with(dir, reserve, Arc::new(self.clone()))
+        let mut pools = Pools::open_with(dir, reserve, Arc::new(self.clone()))?;
+        pools.fake_ceph.clone_from(&self.ceph);
+        Ok(pools)
     }
 
     /// Fills the file system of a pool, but for so many bytes. Only disks notice that.

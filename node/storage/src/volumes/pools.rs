@@ -72,6 +72,7 @@ pub struct Pools {
     /// It is not among `all`, because it has no room, no id and no status.
     outside: Outside,
     holds: holds::Holds,
+    pub(super) fake_ceph: Option<super::fake_ceph::FakeCeph>,
 }
 
 /// The disks that a VM uses.
@@ -127,6 +128,7 @@ impl Pools {
             records,
             outside,
             holds: Default::default(),
+            fake_ceph: None,
         })
     }
 
@@ -144,7 +146,8 @@ impl Pools {
             let pool: Box<dyn Pool> = match (settings.kind, settings.ceph.clone()) {
                 _ if settings.name.is_default() => Box::new(self.default.clone()),
                 (_, Some(access)) => {
-                    Box::new(RbdPool::new(settings.name.clone(), &settings.place, access, owner.node, images))
+                    let pool = RbdPool::new(settings.name.clone(), &settings.place, access, owner.node, images);
+                    Box::new(if let Some(fake) = self.fake_ceph.clone() { pool.on_fake(fake) } else { pool })
                 }
                 (PoolKind::Zfs, None) => Box::new(ZfsPool::new(&settings.place, cluster, images)),
                 (_, None) => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),

@@ -2,6 +2,7 @@
 //! of this crate it is a pool of that node. As on ZFS, a restored disk is a clone of its snapshot.
 
 mod client;
+pub mod fake;
 mod fence;
 mod health;
 mod images;
@@ -84,6 +85,11 @@ impl RbdPool {
             importing: Default::default(),
             trash: Default::default(),
         }
+    }
+
+    /// Talks to this fake, and runs none of Ceph's programs.
+    pub(super) fn on_fake(self, ceph: fake::FakeCeph) -> Self {
+        Self { client: Arc::new(ceph), ..self }
     }
 
     fn spec(&self, image: &impl std::fmt::Display) -> String {

@@ -14,6 +14,7 @@ use std::{
 };
 use tokio::time::Instant;
 use waifud_common::{files, mutex::lock};
+use waifud_control::failover::CUT_OFF_AFTER;
 use waifud_hypervisor::FirmwareFiles;
 use waifud_model::{
     hardware::Firmware,
@@ -24,8 +25,6 @@ use waifud_storage::volumes::{CephAccess, ImageOwnership, VolumeError, is_on_cep
 use waifud_tasks::{Next, Periodic};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Another node takes a guest over half a minute after it has last reached Ceph, at the earliest.
-const SILENT_AFTER: Duration = Duration::from_secs(20);
 
 /// What this run of the daemon has stored in Ceph for a guest.
 #[derive(Debug, Default, Clone)]
@@ -178,7 +177,7 @@ impl Jobs {
         if is_led {
             contact.led_at = Instant::now();
         }
-        if !contact.has_silenced && contact.led_at.elapsed() < SILENT_AFTER {
+        if !contact.has_silenced && contact.led_at.elapsed() < CUT_OFF_AFTER {
             return Ok(());
         }
         let is_current = is_led && self.consensus.linearize(LOOK_EVERY).await.is_ok();
@@ -186,9 +185,10 @@ impl Jobs {
         let lost = self.pools.lost();
         contact.has_silenced = true;
         for vm in vms.iter().filter(|vm| vm.phase == Phase::Live && self.pools.is_shared(&vm.spec.hardware.pool)) {
-            let is_heard = self.pools.heard(vm).is_some_and(|at| at.elapsed() < SILENT_AFTER) && !lost.contains(&vm.id);
+            let is_heard =
+                self.pools.heard(vm).is_some_and(|at| at.elapsed() < CUT_OFF_AFTER) && !lost.contains(&vm.id);
             let may_talk = is_current || is_heard || vm.spec.failover.is_manual();
-            if may_talk || contact.led_at.elapsed() >= SILENT_AFTER {
+            if may_talk || contact.led_at.elapsed() >= CUT_OFF_AFTER {
                 self.connect(vm, may_talk).await?;
             }
         }
@@ -198,7 +198,7 @@ impl Jobs {
 
     async fn connect(&self, vm: &Vm, is_up: bool) -> Result<()> {
         let macs: Vec<_> = cards(vm).into_iter().map(|card| card.mac).chain([vm.mac]).collect();
-        match (waifud_net::switch_ports(&macs, is_up).await?, is_up) {
+        match (self.network.switch_ports(&macs, is_up).await?, is_up) {
             (false, _) => {}
             (true, true) => self.report(vm.id, "its guest is on the network again".to_owned()),
             (true, false) => {

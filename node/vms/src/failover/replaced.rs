@@ -8,7 +8,6 @@ use std::{sync::Arc, time::Duration};
 use waifud_consensus::state::VmBrief;
 use waifud_hypervisor::Health;
 use waifud_model::ids::NodeId;
-use waifud_net::switch_ports;
 use waifud_tasks::{Next, Periodic};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -41,7 +40,7 @@ impl Jobs {
                 macs.extend(cards(&vm).into_iter().map(|card| card.mac).chain([vm.mac]));
             }
         }
-        if !macs.is_empty() && self.notes.is_current() && switch_ports(&macs, false).await? {
+        if !macs.is_empty() && self.notes.is_current() && self.network.switch_ports(&macs, false).await? {
             tracing::warn!("cut a replaced guest off the network, because libvirt cannot switch it off");
         }
         Ok(())

@@ -37,6 +37,7 @@ use rand::random;
 pub(crate) use reading::Moment;
 pub use removal::why_undeletable;
 pub use retention::SAFETY_KEPT_FOR;
+pub use snapshots::Wanted;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -55,6 +56,7 @@ use waifud_model::{
     storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
     vm::{Phase, Vm},
 };
+use waifud_net::GuestNetwork;
 use waifud_storage::volumes::{CHAIN_MAX, Departure, Pools, VolumeError};
 use waifud_tasks::{Cancelled, Kind, Object, Task, Tasks};
 use wake_set::WakeSet;
@@ -138,6 +140,7 @@ pub(crate) async fn on_file<T: Send + 'static>(
 pub struct Jobs {
     pub pools: Arc<Pools>,
     pub hypervisor: Arc<dyn FullHypervisor>,
+    pub(crate) network: Arc<dyn GuestNetwork>,
     pub(crate) consensus: Handle,
     pub proposer: Arc<dyn Proposer>,
     pub notes: Arc<Notes>,
@@ -161,6 +164,7 @@ impl Jobs {
     pub fn new(
         pools: Arc<Pools>,
         hypervisor: Arc<dyn FullHypervisor>,
+        network: Arc<dyn GuestNetwork>,
         consensus: Handle,
         proposer: Arc<dyn Proposer>,
         notes: Arc<Notes>,
@@ -171,6 +175,7 @@ impl Jobs {
         Self {
             pools,
             hypervisor,
+            network,
             consensus,
             proposer,
             notes,

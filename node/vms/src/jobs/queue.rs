@@ -133,7 +133,7 @@ impl State {
 }
 
 #[derive(Debug)]
-pub struct Queue {
+pub(crate) struct Queue {
     state: Mutex<State>,
     /// Work has left the line.
     shortened: Notify,

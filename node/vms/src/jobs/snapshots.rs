@@ -22,10 +22,10 @@ const READY_AGAIN: Duration = Duration::from_millis(200);
 const PINNED_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(crate) struct Wanted {
-    pub(crate) id: SnapshotId,
-    pub(crate) name: Option<SnapshotName>,
-    pub(crate) kind: SnapshotKind,
+pub struct Wanted {
+    pub id: SnapshotId,
+    pub name: Option<SnapshotName>,
+    pub kind: SnapshotKind,
 }
 
 impl Wanted {
@@ -34,7 +34,7 @@ impl Wanted {
     }
 
     /// The snapshot after `others`. Without a name, it is called by its kind and the time in UTC.
-    pub(crate) fn after(self, others: &[Snapshot], disks: DiskSet) -> Result<Snapshot> {
+    pub fn after(self, others: &[Snapshot], disks: DiskSet) -> Result<Snapshot> {
         let Self { id, name, kind } = self;
         let at = SystemClock.now();
         let is_free = |name: &SnapshotName| others.iter().all(|other| other.name != *name);
@@ -267,17 +267,6 @@ impl Jobs {
             && self.pools.longest_chain(vm).await? >= CHAINED_SNAPSHOTS_MAX + 3 + expiring + checkpoints
         {
             return Err(JobError::TooManyForReplica);
-        }
-        Ok(())
-    }
-
-    /// Deletes the points of a VM, except this one and any that its new disks still need.
-    pub(crate) async fn remove_points(&self, job: &Job, but: Option<SnapshotId>) -> Result<()> {
-        for point in self.pools.snapshots(job.vm).await?.iter().filter(|one| one.is_point() && Some(one.id) != but) {
-            match self.remove(job, point.id).await {
-                Err(JobError::BeingRestored) => {}
-                other => other?,
-            }
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ pub use notes::MoveNotes;
 
 use crate::{
     failover::ownership::Ownership,
-    jobs::{JobError, Jobs, Result, on_file, queue::Work},
+    jobs::{Jobs, Result, on_file, queue::Work},
     reconcile::{Observations, Reconciler},
     usage::History,
 };

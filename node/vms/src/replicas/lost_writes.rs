@@ -1,5 +1,6 @@
 //! Keeps what only this node has of a VM that another node has taken over: the writes since the last round, and later snapshots.
 
+use super::points;
 use crate::jobs::{JobError, Jobs, Result, snapshots::Wanted};
 use waifud_model::{ids::SnapshotId, vm::Vm};
 use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _, Which};
@@ -20,11 +21,7 @@ impl Jobs {
     /// Returns the disks that are in a snapshot now. The guest is off, and the caller has locked the disks.
     async fn save_lost_writes(&self, vm: &Vm) -> Result<Vec<Which>> {
         let all = self.pools.complete_snapshots(vm.id).await?;
-        // A point is sent after all that is older.
-        let sent = all.iter().find(|snapshot| snapshot.is_point()).map_or(0, |oldest| oldest.number);
-        for later in all.iter().filter(|snapshot| snapshot.is_lasting() && snapshot.number > sent) {
-            self.pools.describe(vm.id, &Snapshot { kind: SnapshotKind::LostWrites, ..later.clone() }).await?;
-        }
+        points::mark_unsent(&self.pools, vm.id, &all).await?;
         let here = self.pools.disks(vm.id).await?;
         let Some(mut disks) =
             vm.history.replaced.iter().rfind(|disks| here.roots.contains_key(&disks.disk_life)).cloned()

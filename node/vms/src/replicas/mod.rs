@@ -8,6 +8,7 @@
 mod error;
 mod keeper;
 mod lost_writes;
+pub mod points;
 mod rounds;
 
 pub use error::ReplicaError;

@@ -1,7 +1,7 @@
 //! The owner's part for a replica. It needs no quorum, and stores nothing but its points: each round asks the replica what
 //! it has. A point is deleted only after the replica has answered that it has a newer one.
 
-use super::ReplicaError;
+use super::{ReplicaError, points};
 use crate::{
     failover::ownership::Ownership,
     jobs::{
@@ -23,7 +23,7 @@ use waifud_common::{
     clock::{Clock as _, SystemClock},
 };
 use waifud_model::{replica::Replica, storage::DiskSet, time::Timestamp, vm::Vm};
-use waifud_storage::volumes::{Holdings, SLICES, Sender, Snapshot, SnapshotKind, VolumeError};
+use waifud_storage::volumes::{SLICES, Sender, Snapshot, SnapshotKind, VolumeError};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -96,7 +96,7 @@ impl Migrator {
         };
         let (handed_in, theirs) = job.task.cancellable(begin).await??;
         let turn = job.start(Work::Job).await?;
-        let point = match self.unsent_point(&here, &theirs).await? {
+        let point = match points::unsent(&jobs.pools.snapshots(id).await?, &theirs.complete, here.moves.epoch) {
             Some(point) => point,
             None => self.take_point(job, &here, replica).await?,
         };
@@ -111,7 +111,13 @@ impl Migrator {
             jobs.report(id, format!("its replica on {} was compared whole, and is equal", replica.name));
         }
         let _turn = job.start(Work::Job).await?;
-        jobs.remove_points(job, Some(point.id).filter(|_| is_equal)).await?;
+        for old in points::outdated(&jobs.pools.snapshots(id).await?, point.id, is_equal) {
+            match jobs.remove(job, old).await {
+                // After a failover, the new disks may still have to be made from it.
+                Err(JobError::BeingRestored) => {}
+                other => other?,
+            }
+        }
         if let Err(error) = jobs.merge_all(id, Merging::Routine).await {
             // Upkeep tries again, and reports it.
             tracing::debug!(vm = %id, error = chain(&error), "could not merge after a round");
@@ -120,15 +126,6 @@ impl Migrator {
         // The point of an interrupted round may be older than a request to compare.
         let is_done = is_equal && comparisons(&point) == replica.comparisons;
         Ok(if is_done { SystemClock.now().since(point.at) } else { Duration::MAX })
-    }
-
-    /// The point of a round that was interrupted. The replica has kept what had arrived of it.
-    async fn unsent_point(&self, vm: &Vm, theirs: &Holdings) -> Result<Option<Snapshot>> {
-        let all = self.jobs.pools.snapshots(vm.id).await?;
-        Ok(Snapshot::newest_point(&all).cloned().filter(|point| {
-            matches!(point.kind, SnapshotKind::Point { epoch, .. } if epoch == vm.moves.epoch)
-                && !theirs.complete.iter().any(|other| other.is(point))
-        }))
     }
 
     /// The caller has the VM's turn.

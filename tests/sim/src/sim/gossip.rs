@@ -33,6 +33,7 @@ struct Report {
     vms: BTreeMap<VmId, VmObservation>,
     replicas: BTreeMap<VmId, Timestamp>,
     pools: PoolReadings,
+    is_libvirt_down: bool,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +42,7 @@ struct Member {
     observed: watch::Sender<Arc<Observed>>,
     published: Arc<Report>,
     /// The last report that the node has received from each node, and when.
-    heard: BTreeMap<NodeId, (Instant, Arc<Report>)>,
+    heard: BTreeMap<NodeId, (Instant, Arc<Report>, Timestamp)>,
 }
 
 /// The gossip of all running nodes.
@@ -71,11 +72,13 @@ impl Gossip {
     pub(crate) fn receive(&self, me: NodeId, fabric: &Fabric, clock_offset_ms: i64) {
         let (mut members, now) = (lock(&self.members), Instant::now());
         let senders = members.iter().filter(|(other, _)| **other == me || fabric.reaches(**other, me));
-        let news: Vec<_> = senders.map(|(other, member)| (*other, (now, Arc::clone(&member.published)))).collect();
+        let news: Vec<_> = senders
+            .map(|(other, member)| (*other, (now, Arc::clone(&member.published), super::clock::now())))
+            .collect();
         let Some(member) = members.get_mut(&me) else { return };
         member.heard.extend(news);
         let (mut liveness, mut observed) = (Liveness { clock_offset_ms, ..Liveness::default() }, Observed::default());
-        for (other, (at, report)) in &member.heard {
+        for (other, (at, report, since)) in &member.heard {
             let alive = now.duration_since(*at) < SILENCE;
             if !alive {
                 liveness.dead_since.insert(*other, *at + SILENCE);
@@ -89,6 +92,7 @@ impl Gossip {
                 level,
                 images,
                 history: Some(0),
+                since: if alive { Timestamp::default() } else { *since },
                 vms: report.vms.clone(),
                 replicas: report.replicas.clone(),
                 ..NodeSeen::default()
@@ -144,6 +148,12 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
+    pub(crate) fn publish_libvirt(&self, is_down: bool) {
+        if self.is_libvirt_down(self.node) != is_down {
+            self.change(|report| report.is_libvirt_down = is_down);
+        }
+    }
+
     fn change(&self, change: impl FnOnce(&mut Report)) {
         if let Some(member) = lock(&self.gossip.members).get_mut(&self.node) {
             change(Arc::make_mut(&mut member.published));
@@ -178,6 +188,10 @@ impl PublishPools for Publisher {
 impl Observer for Publisher {
     fn observed(&self) -> watch::Receiver<Arc<Observed>> {
         lock(&self.gossip.members).get(&self.node).map(|member| member.observed.clone()).unwrap_or_default().subscribe()
+    }
+
+    fn is_libvirt_down(&self, node: NodeId) -> bool {
+        self.gossip.report(self.node, node).is_some_and(|report| report.is_libvirt_down)
     }
 
     fn pools(&self, node: NodeId) -> PoolReadings {

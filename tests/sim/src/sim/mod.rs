@@ -70,6 +70,8 @@ pub enum Product {
     Replicas,
     /// With one VM that has a schedule of backups.
     Backups,
+    /// With VMs on Ceph, whose nodes are lost or emptied.
+    Failovers,
     /// With only the pools of a VM and of its replica.
     Rounds,
 }

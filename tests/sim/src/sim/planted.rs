@@ -33,10 +33,16 @@ pub enum Planted {
     KeptBase,
     /// A backup skips a range that was written.
     SkippedWrite,
+    /// A failover chooses its node without asking whether libvirt works there.
+    IgnoredLibvirt,
+    /// A failover does not ask whether the old guest still reaches Ceph.
+    IgnoredWatchers,
+    /// A guest on Ceph runs before its clients are registered.
+    RunBeforeRegister,
 }
 
 impl Planted {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 16] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -50,6 +56,9 @@ impl Planted {
         Self::EarlyCheckpoint,
         Self::KeptBase,
         Self::SkippedWrite,
+        Self::IgnoredLibvirt,
+        Self::IgnoredWatchers,
+        Self::RunBeforeRegister,
     ];
 
     /// The run that finds it, if that needs the whole product.
@@ -58,6 +67,7 @@ impl Planted {
             Self::EarlyResume => Some(Product::Moves),
             Self::SilentGap | Self::EarlyCheckpoint | Self::KeptBase => Some(Product::Replicas),
             Self::SkippedWrite => Some(Product::Backups),
+            Self::IgnoredLibvirt | Self::IgnoredWatchers | Self::RunBeforeRegister => Some(Product::Failovers),
             _ => None,
         }
     }
@@ -89,6 +99,9 @@ impl Planted {
             Self::EarlyCheckpoint => "early-checkpoint",
             Self::KeptBase => "kept-base",
             Self::SkippedWrite => "skipped-write",
+            Self::IgnoredLibvirt => "ignored-libvirt",
+            Self::IgnoredWatchers => "ignored-watchers",
+            Self::RunBeforeRegister => "run-before-register",
         }
     }
 }

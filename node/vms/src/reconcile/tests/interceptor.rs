@@ -415,6 +415,10 @@ impl GuestNetwork for Intercepted<dyn GuestNetwork> {
         self.of("scan the network", self.real.seen_guests()).await
     }
 
+    async fn switch_ports(&self, cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
+        self.real.switch_ports(cards, is_up).await
+    }
+
     fn attachment(&self) -> Attachment {
         self.real.attachment()
     }

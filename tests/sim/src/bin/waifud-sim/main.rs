@@ -60,6 +60,9 @@ struct Scenario {
     /// The same with short runs, in which one VM is backed up again and again
     #[arg(long, group = "product")]
     backups: bool,
+    /// The same with VMs on Ceph, whose nodes are lost or emptied
+    #[arg(long, group = "product")]
+    failovers: bool,
     /// Simulate only the pools of a VM and of its replica, which is much quicker
     #[arg(long, group = "product")]
     rounds: bool,
@@ -75,6 +78,7 @@ impl Scenario {
             (self.moves, Product::Moves),
             (self.replicas, Product::Replicas),
             (self.backups, Product::Backups),
+            (self.failovers, Product::Failovers),
             (self.rounds, Product::Rounds),
         ];
         all.into_iter().find_map(|(is_chosen, product)| is_chosen.then_some(product))

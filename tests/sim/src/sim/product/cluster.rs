@@ -19,6 +19,7 @@ use waifud_model::{
     scope::Scope,
     token::Role,
 };
+use waifud_storage::volumes::fake_ceph::FakeCeph;
 use waifud_web::Caller;
 
 /// How long each daemon runs before it is the next one's turn.
@@ -46,14 +47,17 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn create(run: Run) -> Result<Self> {
+    pub(super) fn create(run: Run, ceph: Option<FakeCeph>) -> Result<Self> {
         clock::simulate();
         let (trace, mut rng) = (Trace::new(run.echo), SimRng::new(run.seed));
         let network = Network::new(Fabric::new(rng.fork(), trace.clone()));
-        let flaw = run.planted.and_then(Planted::flaw);
-        let hosts = (1..=3).map(|number| Host::new(number, &run.dir, flaw)).collect::<Result<Vec<_>>>()?;
-        if run.planted == Some(Planted::EarlyResume) {
-            hosts.iter().for_each(|host| host.hypervisor.resume_arrivals());
+        let host = |number| Host::new(number, &run.dir, run.planted, ceph.as_ref().map(|ceph| ceph.for_host(number)));
+        let hosts = (1..=3).map(host).collect::<Result<Vec<_>>>()?;
+        if run.planted == Some(Planted::IgnoredWatchers) {
+            ceph.iter().for_each(FakeCeph::hide_watchers);
+        }
+        if matches!(run.planted, Some(Planted::EarlyResume | Planted::RunBeforeRegister)) {
+            hosts.iter().for_each(|host| host.hypervisor.run_at_once());
         }
         let daemons = hosts.iter().map(|host| Daemon::start(host, &network).map(Some)).collect::<Result<_>>()?;
         let tally = Tally::default();

@@ -2,6 +2,7 @@
 
 use super::{line::Line, process::Process};
 use crate::sim::{
+    Planted,
     fabric::Fabric,
     gossip::{self, Gossip},
     host::join_data,
@@ -27,10 +28,11 @@ use tower::ServiceExt as _;
 use waifud_api::{doctor::Finding, vm::Fetching};
 use waifud_backup::fake::FakeTarget;
 use waifud_consensus::{Handle, Timing};
-use waifud_control::ports::{Doctor, Downloads, Images, ImportError, Imported, Upload};
-use waifud_hypervisor::{Accel, fake::FakeHypervisor};
+use waifud_control::ports::{Doctor, Downloads, Images, ImportError, Imported, Notice, Notifier, Upload};
+use waifud_hypervisor::{Accel, Hypervisor as _, fake::FakeHypervisor};
 use waifud_macros::async_trait;
 use waifud_model::{
+    alert::AlertChange,
     checksum::Checksum,
     command::NewNode,
     digest::Blake3,
@@ -49,8 +51,9 @@ use waifud_storage::{
     images::{ImageError, ImageStore},
     owner::Owner,
     volumes::{
-        Claimant, PoolSettings, Pools,
-        fake_files::{FakeFiles, Flaw},
+        CephAccess, Claimant, PoolSettings, Pools,
+        fake_ceph::{FakeCeph, POOL},
+        fake_files::FakeFiles,
     },
 };
 use waifud_vms::reconcile::{Clock as _, DomainDefaults, SystemClock};
@@ -60,6 +63,7 @@ pub(super) const CLUSTER: [u8; 16] = [7; 16];
 pub(super) const POOLS: [(&str, &str); 2] = [("default", "volumes"), ("fast", "fast")];
 /// Small, so that a few sectors fill a pool.
 pub(super) const RESERVE: ByteSize = ByteSize::bytes(4096);
+const KEYRING: &str = "keyring";
 pub(super) const KEEP_DELETED: Duration = Duration::from_mins(5);
 
 /// What remains when the daemon crashes.
@@ -69,11 +73,13 @@ pub(super) struct Host {
     pub(super) dir: PathBuf,
     pub(super) hypervisor: FakeHypervisor,
     pub(super) files: FakeFiles,
-    network: Arc<FakeNetwork>,
+    pub(super) network: Arc<FakeNetwork>,
+    pub(super) outbox: Arc<Outbox>,
+    planted: Option<Planted>,
 }
 
 impl Host {
-    pub(super) fn new(number: u8, dir: &Path, flaw: Option<Flaw>) -> Result<Self> {
+    pub(super) fn new(number: u8, dir: &Path, planted: Option<Planted>, ceph: Option<FakeCeph>) -> Result<Self> {
         let mut node = join_data(number)?;
         node.capacity = Capacity { cpus: 999, memory: ByteSize::gib(999), disk: ByteSize::gib(999), ..node.capacity };
         let dir = dir.join(node.name.as_str());
@@ -81,12 +87,15 @@ impl Host {
             fs::create_dir_all(dir.join(part))?;
         }
         let mut files = FakeFiles::default();
-        (files.pace, files.flaw) = (Duration::from_millis(100), flaw);
+        files.pace = Duration::from_millis(100);
+        files.flaw = planted.and_then(Planted::flaw);
+        files.ceph = ceph;
+        fs::write(dir.join(KEYRING), "")?;
         let hypervisor = FakeHypervisor::default();
         hypervisor.connect_files(files.clone(), dir.join("variables"));
         hypervisor.set_clock(Arc::new(SystemClock));
         hypervisor.shutdown_takes(Duration::from_millis(700));
-        Ok(Self { node, dir, hypervisor, files, network: Arc::default() })
+        Ok(Self { node, dir, hypervisor, files, network: Arc::default(), outbox: Arc::default(), planted })
     }
 
     pub(super) fn pools(&self) -> Result<Pools> {
@@ -94,10 +103,22 @@ impl Host {
         let place = self.dir.join(dir).display().to_string();
         let second =
             PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE), ceph: None };
+        let mut named = vec![second];
+        if self.files.ceph.is_some() {
+            let ceph =
+                Some(CephAccess { user: "waifud".to_owned(), config: PathBuf::new(), keyring: self.dir.join(KEYRING) });
+            named.push(PoolSettings {
+                name: "ceph".parse()?,
+                kind: PoolKind::Rbd,
+                place: POOL.to_owned(),
+                reserve: None,
+                ceph,
+            });
+        }
         let pools = self.files.pools(&self.dir.join(default.1), Some(RESERVE))?;
         let owner = Owner::new(self.node.name.clone(), self.node.id, "simulated", false);
         Ok(pools.with(
-            &[second],
+            &named,
             Claimant { cluster: ClusterId::from_random(CLUSTER), owner, members: None },
             &NodePools::new(),
         )?)
@@ -180,8 +201,11 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
     let consensus = Handle::start(replica, fabric.transport(me), gossip.join(me)).await?;
     fabric.attach(me, consensus.clone());
     let reports = gossip.publisher(me);
+    let health = host.hypervisor.health();
+    let reports_libvirt = host.planted != Some(Planted::IgnoredLibvirt);
     tokio::spawn(async move {
         loop {
+            gossip.publisher(me).publish_libvirt(reports_libvirt && !health.borrow().is_up());
             gossip.receive(me, &fabric, 0);
             sleep(gossip::ROUND).await;
         }
@@ -216,10 +240,31 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
     let ports =
         OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
     let app = vms.app(&config, ports);
+    tokio::spawn(waifud_control::failover::maintain(app.control.clone()));
+    tokio::spawn(waifud_control::alerts::maintain(app.control.clone(), host.outbox.clone()));
     tokio::spawn(waifud_control::moves::evacuation::maintain(app.control.clone()));
     lock(&network.routers)
         .insert(me, (tokio::runtime::Handle::current(), waifud_web::router(app, |_| None), vms.arrivals()));
     Ok((consensus, vms, started))
+}
+
+/// The messages that a node has sent to people.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    pub(super) sent: Mutex<Vec<Notice>>,
+    unrecorded: Mutex<Vec<AlertChange>>,
+}
+
+#[async_trait]
+impl Notifier for Outbox {
+    fn unrecorded(&self) -> Vec<AlertChange> {
+        lock(&self.unrecorded).clone()
+    }
+
+    async fn post(&self, notices: Vec<Notice>, unrecorded: Vec<AlertChange>) {
+        lock(&self.sent).extend(notices);
+        *lock(&self.unrecorded) = unrecorded;
+    }
 }
 
 /// The directory of images. Each is one sector, which begins with the image's digest.

@@ -1,5 +1,5 @@
 //! Simulates the whole product: the API, jobs, pools, backups, schedules and retention of three nodes. A user gives commands
-//! in random order, and keeps a [ledger] of what the manual promises. Only QEMU, the backup target and the network are fakes.
+//! in random order, and keeps a [ledger] of what the manual promises. Only QEMU, Ceph, the backup target and the network are fakes.
 //!
 //! ```text
 //!   a step: a command, a write of a guest, a fault, an hour ──> the promised bytes are stored; guests read the right ones
@@ -12,6 +12,7 @@ mod audit;
 mod backups;
 mod cluster;
 mod daemon;
+mod failovers;
 mod faults;
 mod inspect;
 mod ledger;
@@ -39,10 +40,13 @@ pub(super) fn play(run: Run, scenario: Product) -> Result<Outcome> {
         Product::Moves => moves::steps,
         Product::Replicas => replicas::steps,
         Product::Backups => backups::steps,
+        Product::Failovers => failovers::steps,
         Product::Rounds => return rounds::play(run),
     };
-    let mut user = User::new(Cluster::create(run)?)?;
-    let violation = steps(&mut user).and_then(|()| user.redeem_all()).err().map(|error| format!("{error:#}"));
+    let mut user = User::new(Cluster::create(run, (scenario == Product::Failovers).then(Default::default))?)?;
+    // The fake Ceph stores no bytes that the ledger could check.
+    let redeem = if scenario == Product::Failovers { |_: &mut User| Ok(()) } else { User::redeem_all };
+    let violation = steps(&mut user).and_then(|()| redeem(&mut user)).err().map(|error| format!("{error:#}"));
     Ok(Outcome { seed, trace: user.cluster.trace.digest(), violation, tally: user.cluster.count() })
 }
 

@@ -7,13 +7,12 @@ use super::{
     process::Process,
     stored::Stored,
 };
-use crate::sim::{Outcome, Planted, Run, SimRng, Tally, clock, trace::Trace};
+use crate::sim::{Outcome, Run, SimRng, Tally, clock, trace::Trace};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::{
     FutureExt as _,
     future::{join_all, maybe_done},
 };
-use serde_json::json;
 use std::{
     cell::Cell,
     collections::{BTreeMap, BTreeSet},
@@ -26,14 +25,17 @@ use tokio::{
 };
 use waifud_model::{
     digest::Blake3,
-    ids::{SnapshotId, TaskId, VmId},
+    hardware::{DataDisk, Firmware},
+    ids::{Generation, SnapshotId, TaskId, VmId},
     size::ByteSize,
     storage::DiskSet,
     template::ImageFormat,
+    vm::ImageRef,
 };
 use waifud_storage::volumes::{
     NewDisk, Pools, Sender, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which, fake_files::SECTOR, wire::Wire,
 };
+use waifud_vms::{jobs::Wanted, replicas::points};
 
 const STEPS: u32 = 12;
 const SIZE: ByteSize = ByteSize::bytes(16 << 10);
@@ -62,13 +64,22 @@ struct Pair {
 
 pub(super) fn play(run: Run) -> Result<Outcome> {
     clock::simulate();
-    let host = |number| Host::new(number, &run.dir, run.planted.and_then(Planted::flaw));
+    let host = |number| Host::new(number, &run.dir, run.planted, None);
     let (hosts, mut rng) = ([host(1)?, host(2)?], SimRng::new(run.seed));
     hosts.iter().try_for_each(|host| fs::write(host.dir.join(IMAGE), [1; SECTOR]))?;
-    let disks = json!({
-        "instance": 1, "disk_life": 1, "image": { "template": "tiny", "version": Blake3::of(b"") }, "firmware": "bios",
-        "root": SIZE, "pool": "default", "data": [{ "name": "db", "slot": 0, "size": SIZE, "born": 1 }], "data_pools": {},
-    });
+    let disks = DiskSet {
+        instance: 1,
+        disk_life: 1,
+        image: ImageRef { template: "tiny".parse()?, version: Blake3::of(b"") },
+        firmware: Firmware::Bios,
+        root: SIZE,
+        pool: Default::default(),
+        data: vec![DataDisk { name: "db".parse()?, slot: 0, size: SIZE, born: Generation::FIRST }],
+        data_pools: BTreeMap::new(),
+        restored: None,
+        secure_boot: false,
+        tpm: false,
+    };
     let mut pair = Pair {
         pools: [hosts[0].pools()?, hosts[1].pools()?],
         hosts,
@@ -76,7 +87,7 @@ pub(super) fn play(run: Run) -> Result<Outcome> {
         rng,
         trace: Trace::new(run.echo),
         tally: Tally::default(),
-        disks: serde_json::from_value(disks)?,
+        disks,
         epoch: 0,
         written: [(None, [(TEMPLATE, u64::from_be_bytes([1; 8]))].into()), (Some("db".parse()?), [].into())].into(),
         taken: BTreeMap::new(),
@@ -162,12 +173,10 @@ impl Pair {
 
     async fn take(&mut self, kind: SnapshotKind) -> Result<Snapshot> {
         let (pools, count) = (&self.pools[0], self.taken.len() as u64 + 1);
-        let number = pools.snapshots(self.vm).await?.last().map_or(1, |last| last.number + 1);
+        let others = pools.snapshots(self.vm).await?;
         let prepared = pools.prepare_snapshot(self.vm, self.disks.clone()).await?;
-        let snapshot: Snapshot = serde_json::from_value(json!({
-            "id": SnapshotId::from_random(count), "name": format!("s{count}"), "number": number, "at": clock::now(),
-            "kind": kind, "live": false, "frozen": false, "disks": prepared.disks,
-        }))?;
+        let wanted = Wanted { id: SnapshotId::from_random(count), name: Some(format!("s{count}").parse()?), kind };
+        let snapshot = wanted.after(&others, prepared.disks.clone())?;
         self.trace.line(format_args!("{} is taken: {kind:?}", snapshot.name));
         pools.finish_snapshot(prepared, &snapshot, None).await?;
         self.taken.insert(snapshot.id, self.written.clone());
@@ -201,10 +210,7 @@ impl Pair {
         let point = self.check_point().await?.context("the replica has no point")?;
         self.trace.line(format_args!("a failover"));
         let all = self.pools[0].complete_snapshots(self.vm).await?;
-        let sent = all.iter().find(|snapshot| snapshot.is_point()).map_or(0, |oldest| oldest.number);
-        for later in all.into_iter().filter(|snapshot| snapshot.is_lasting() && snapshot.number > sent) {
-            self.pools[0].describe(self.vm, &Snapshot { kind: SnapshotKind::LostWrites, ..later }).await?;
-        }
+        points::mark_unsent(&self.pools[0], self.vm, &all).await?;
         self.take(SnapshotKind::LostWrites).await?;
         self.pools[0].step_back(self.vm, &Which::of(&self.disks), TaskId::from_random(1)).await?;
         self.hosts.reverse();
@@ -238,15 +244,14 @@ impl Pair {
             return Ok(());
         }
         let (ours, theirs) = (list(&self.pools[0])?, list(&self.pools[1])?);
-        let is_unsent = |point: &&Snapshot| point.kind == kind && !theirs.iter().any(|other| other.is(point));
-        let point = Snapshot::newest_point(&ours).filter(is_unsent).cloned();
+        let point = points::unsent(&ours, &theirs, self.epoch);
         let (point, confirmed) = (point.map_or_else(|| finish(self.take(kind)), Ok)?, Cell::new(self.promised));
         let is_complete = self.transfer(0, may_crash, async |pools, sender| {
             let theirs = sender.holdings().await?;
-            pools.replicate(vm, (&point, BTreeSet::new()), theirs, sender).await?;
+            let is_equal = pools.replicate(vm, (&point, BTreeSet::new()), theirs, sender).await?;
             confirmed.set(Some(point.id));
-            for old in pools.snapshots(vm).await?.iter().filter(|old| old.is_point() && old.id != point.id) {
-                pools.delete_snapshot(vm, old.id).await?;
+            for old in points::outdated(&pools.snapshots(vm).await?, point.id, is_equal) {
+                pools.delete_snapshot(vm, old).await?;
             }
             pools.tidy_closed(vm).await
         })?;

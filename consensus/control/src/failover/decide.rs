@@ -1,0 +1,129 @@
+//! Decides whether a VM on Ceph fails over by itself, and to which node. Pure.
+//!
+//! This only decides when. A wrong decision restarts a guest without need, but cannot let two guests write: that depends on the
+//! fence alone.
+
+use crate::{
+    error::ControlError,
+    ports::{CephStatus, Observed},
+};
+use std::{sync::Arc, time::Duration};
+use waifud_api::problem::ProblemCode;
+use waifud_model::{
+    ids::NodeId,
+    placement::{self, Candidate, Request},
+    time::Timestamp,
+    vm::{Desired, Phase, Vm},
+};
+
+/// After this time without Ceph and without a leader, a node cuts its own guests off the network. The fence stops only their
+/// writes, and an idle guest would go on answering at the address of the new one.
+pub const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
+/// After this time of silence, the others take its VMs. Ceph forgets a client after the same time, so earlier would be useless.
+pub const LOST_AFTER: Duration = Duration::from_secs(30);
+// The margin is for the round in which the old node notices.
+const _: () = assert!(CUT_OFF_AFTER.as_secs() + 5 <= LOST_AFTER.as_secs());
+
+/// What this node has heard of the others at one moment.
+#[derive(Clone)]
+pub(super) struct Silences {
+    pub(super) me: NodeId,
+    pub(super) observed: Arc<Observed>,
+    /// Earlier silence does not count, because this node was off or may have been cut off itself.
+    pub(super) watched_since: Timestamp,
+    pub(super) now: Timestamp,
+}
+
+impl Silences {
+    /// How long a node has been silent, if it counts as lost.
+    pub(super) fn of_lost(&self, node: NodeId) -> Option<Duration> {
+        if node == self.me || self.observed.alive(node).is_some() {
+            return None;
+        }
+        let since = self.observed.seen(node).map_or(self.watched_since, |seen| seen.since.max(self.watched_since));
+        Some(self.now.since(since)).filter(|silent| *silent >= LOST_AFTER)
+    }
+
+    /// A stopped VM stays, so that a node can be off for a while.
+    pub(super) fn is_due(&self, vm: &Vm) -> bool {
+        !vm.spec.failover.is_manual()
+            && vm.phase == Phase::Live
+            && vm.desired != Desired::Stopped
+            && self.of_lost(vm.node).is_some()
+    }
+
+    /// The observed nodes that are not lost, and whether those that were never observed are.
+    pub(super) fn verdicts(&self) -> (Vec<NodeId>, bool) {
+        let present = self.observed.nodes.keys().copied().filter(|node| self.of_lost(*node).is_none());
+        (present.collect(), self.now.since(self.watched_since) >= LOST_AFTER)
+    }
+}
+
+pub(super) struct Situation<'a> {
+    pub(super) silences: &'a Silences,
+    pub(super) is_leader: bool,
+    pub(super) request: Request,
+    pub(super) candidates: Vec<Candidate>,
+    /// None until it was asked, which starts several programs.
+    pub(super) ceph: Option<CephStatus>,
+}
+
+pub(super) enum Action<'a> {
+    /// The VM stays, or another node takes it.
+    Nothing,
+    AskCeph,
+    FailOverHere(&'a CephStatus),
+}
+
+/// An error says why a VM that is due stays down.
+pub(super) fn decide<'a>(vm: &Vm, situation: &'a Situation<'_>) -> Result<Action<'a>, ControlError> {
+    let Situation { silences, is_leader, request, candidates, ceph } = situation;
+    if !silences.is_due(vm) {
+        return Ok(Action::Nothing);
+    }
+    match placement::place(request, candidates) {
+        Ok(chosen) if chosen.node == silences.me => {}
+        // Every node finds this, and one report is enough.
+        Err(refusal) if *is_leader => return Err(ControlError::Refused(refusal)),
+        _ => return Ok(Action::Nothing),
+    }
+    let Some(ceph) = ceph else { return Ok(Action::AskCeph) };
+    check_whole(vm, ceph)?;
+    // Only the daemon may have died, or the network between the nodes.
+    if !ceph.watchers.is_empty() {
+        return Err(still_runs(vm, ceph));
+    }
+    if ceph.epoch > vm.moves.epoch {
+        return Err(ControlError::Conflict {
+            code: ProblemCode::Invalid,
+            detail: "Ceph knows of a failover that the cluster's state lacks, so its record may be outdated".to_owned(),
+            remedy: format!("to start it with that record: waifuctl failover {}", vm.name),
+        });
+    }
+    Ok(Action::FailOverHere(ceph))
+}
+
+/// Fails unless Ceph has all disks of the VM.
+pub fn check_whole(Vm { name, .. }: &Vm, ceph: &CephStatus) -> Result<(), ControlError> {
+    if !ceph.is_whole {
+        return Err(ControlError::Conflict {
+            code: ProblemCode::Invalid,
+            detail: format!(
+                "the node of {name} has not created all its disks on Ceph, or not finished moving one there"
+            ),
+            remedy: format!("let that node finish it. Only if the node is lost: waifuctl backup restore {name}"),
+        });
+    }
+    Ok(())
+}
+
+pub fn still_runs(Vm { name, .. }: &Vm, CephStatus { watchers, .. }: &CephStatus) -> ControlError {
+    let host = watchers.first().and_then(|address| address.rsplit_once(':')).map_or("its node", |(host, _)| host);
+    ControlError::Conflict {
+        code: ProblemCode::InUse,
+        detail: format!("the guest of {name} still reaches Ceph from {host}, or did within the last half minute"),
+        remedy: format!(
+            "if its machine has just gone off, wait. To cut the guest off: waifuctl failover {name} --force"
+        ),
+    }
+}

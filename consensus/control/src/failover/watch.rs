@@ -1,0 +1,145 @@
+//! Each node watches the others, and takes the VMs for which placement chooses it. If two choose themselves, the log decides.
+
+use super::{
+    check, check_fence, choose,
+    decide::{Action, LOST_AFTER, Silences, Situation, decide},
+    nodes_for, record,
+};
+use crate::{Control, error::ControlError, placement::planned::Planned, propose::Author};
+use std::time::Duration;
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::mutex::lock;
+use waifud_consensus::Role;
+use waifud_model::{
+    failover::{FailoverPolicy, FenceRights, NODES_MIN},
+    scope::Scope,
+    time::Timestamp,
+    vm::{Desired, Vm},
+};
+use waifud_tasks::Next;
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Each look at a VM starts several programs, and a guest may run for days without its daemon.
+const PATIENT_AFTER: Duration = Duration::from_mins(2);
+const PATIENT_EVERY: Duration = Duration::from_secs(10);
+
+fn silences(control: &Control, watched_since: Timestamp) -> Silences {
+    Silences { me: control.node, observed: control.observed(), watched_since, now: control.clock.now() }
+}
+
+async fn due_vms(control: &Control, silences: Silences) -> Result<Vec<Vm>, ControlError> {
+    let read = control.consensus.read(move |view| {
+        let mut found = Vec::new();
+        for node in view.nodes_brief()?.iter().filter(|node| silences.of_lost(node.id).is_some()) {
+            found.extend(view.vms_on(node.id)?.into_iter().filter(|vm| silences.is_due(vm)));
+        }
+        Ok(found)
+    });
+    Ok(read.await?)
+}
+
+/// Runs until it is dropped.
+pub async fn maintain(control: Control) {
+    let mut watched_since = control.clock.now();
+    let mut found_none = None;
+    let work = control.periodic.work("automatic failover", LOOK_EVERY).run(async move || {
+        if !control.consensus.status().borrow().is_led {
+            // This node may be the one that is cut off, so it needs some time afterwards to hear the others again.
+            let lately = control.clock.now().0.saturating_sub(LOST_AFTER.as_millis() as u64 / 2);
+            watched_since = watched_since.max(Timestamp(lately));
+            lock(&control.stuck_failovers).clear();
+            return Ok(Next::Interval);
+        }
+        let silences = silences(&control, watched_since);
+        // A node may be off for months, and each look reads all its VMs.
+        let inputs = Some((control.consensus.applied().borrow().index, silences.verdicts()));
+        if inputs == found_none {
+            return Ok(Next::Interval);
+        }
+        let due = due_vms(&control, silences.clone()).await?;
+        found_none = if due.is_empty() { inputs } else { None };
+        lock(&control.stuck_failovers).retain(|id, _| due.iter().any(|vm| vm.id == *id));
+        for vm in &due {
+            match try_to_fail_over(&control, vm, &silences).await {
+                Ok(()) => drop(lock(&control.stuck_failovers).remove(&vm.id)),
+                Err(error) => note_stuck(&control, vm, &error),
+            }
+        }
+        let is_patient = !due.is_empty() && due.iter().all(|vm| silences.of_lost(vm.node) > Some(PATIENT_AFTER));
+        Ok(if is_patient { Next::After(PATIENT_EVERY) } else { Next::Interval })
+    });
+    work.await;
+}
+
+/// Does what [`decide`] says.
+async fn try_to_fail_over(control: &Control, vm: &Vm, silences: &Silences) -> Result<(), ControlError> {
+    let (request, candidates) = nodes_for(control, vm, None, &Planned::default()).await?;
+    let is_leader = control.consensus.status().borrow().role == Role::Leader;
+    let mut situation = Situation { silences, is_leader, request, candidates, ceph: None };
+    if let Action::AskCeph = decide(vm, &situation)? {
+        situation.ceph = Some(check(control, &Scope::default(), vm, FailoverPolicy::Automatic).await?);
+    }
+    if let Action::FailOverHere(ceph) = decide(vm, &situation)? {
+        // Without that right, this node would own a VM that it can never start.
+        check_fence(control, &vm.spec, FenceRights::Block).await?;
+        record(control, &Author::node(control), vm, ceph, FailoverPolicy::Automatic).await?;
+        tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
+    }
+    Ok(())
+}
+
+fn note_stuck(control: &Control, vm: &Vm, error: &ControlError) {
+    let mut problem = error.problem();
+    // The other remedies are for the sender of a request.
+    if !matches!(error, ControlError::Conflict { .. } | ControlError::Refused(_) | ControlError::Storage(..)) {
+        problem.remedy = None;
+    }
+    let why = problem.detail.clone();
+    if lock(&control.stuck_failovers).insert(vm.id, problem).is_none_or(|last| last.detail != why) {
+        tracing::warn!(vm = %vm.id, name = %vm.name, why, "a VM of a silent node does not fail over");
+    }
+}
+
+/// The doctor's findings: VMs of lost nodes that do not fail over, and whether those of this node could.
+pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Finding>, ControlError> {
+    let mut found = Vec::new();
+    for vm in due_vms(control, silences(control, Timestamp::default())).await? {
+        // Asking Ceph again could take longer than the doctor waits for this node.
+        let Some(problem) = lock(&control.stuck_failovers).get(&vm.id).cloned() else { continue };
+        let seen = format!("the node of {} is silent, but it does not fail over: {}", vm.name, problem.detail);
+        let remedy = problem.remedy.unwrap_or_else(|| {
+            format!("bring its node back, or remove the cause and run: waifuctl failover {}", vm.name)
+        });
+        found.push(Finding::warning(Check::Other, seen, "it stays on that node, and is tried again", remedy));
+    }
+    let mut own: Vec<_> =
+        own.iter().filter(|vm| !vm.spec.failover.is_manual() && vm.desired != Desired::Stopped).collect();
+    own.sort_by_key(|vm| std::cmp::Reverse(vm.spec.memory_promised()));
+    let mut planned = Planned::default();
+    let before = found.len();
+    let means = "if this node is lost, it stays down";
+    for vm in &own {
+        match choose(control, vm, None, &planned).await {
+            Ok(decision) => planned.migrate(vm, decision.node, &vm.spec),
+            Err(error) => {
+                let seen = format!("{} has no node to fail over to: {error}", vm.name);
+                found.push(Finding::warning(
+                    Check::Other,
+                    seen,
+                    means,
+                    "bring a node back, make room on one, or add one",
+                ));
+            }
+        }
+    }
+    if !own.is_empty() && control.consensus.status().borrow().voters.len() < NODES_MIN {
+        let seen = "fewer than three nodes vote";
+        let remedy = "a small machine can be the third: waifud join --witness";
+        found.push(Finding::warning(Check::Other, seen, "if the one that votes is lost, no VM fails over", remedy));
+    }
+    if !own.is_empty() && found.len() == before {
+        found
+            .push(Finding::well(Check::Other, "the other nodes have room for this node's VMs with automatic failover"));
+    }
+    Ok(found.into_iter().map(|finding| finding.about("failover")).collect())
+}
