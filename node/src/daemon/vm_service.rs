@@ -232,11 +232,21 @@ impl VmService {
             layout.frozen(),
             MoveNotes::open(layout.moves()).map_err(unusable(layout.moves()))?,
         ));
+        let logs = SerialLogs::new(domains.console_dir.clone());
+        let migrator = Arc::new(Migrator {
+            me,
+            jobs: jobs.clone(),
+            links: machine.links,
+            images: machine.images.clone(),
+            logs: logs.clone(),
+            usage: self.usage.clone(),
+            observations: machine.observations.clone(),
+        });
         let intent = ReplicaIntent::new(me, consensus.clone(), config.network.mtu, overrides.clone());
         let services = Services {
             hypervisor: hypervisor.clone(),
             volumes: pools,
-            jobs: jobs.clone(),
+            jobs: migrator.clone(),
             images: machine.images.clone(),
             network: machine.network,
             intent: Arc::new(intent.with_copy_check(machine.gossip).with_notes(notes.clone())),
@@ -249,7 +259,6 @@ impl VmService {
         let reconciler = Arc::new(Reconciler::start(services, domains.clone(), settings));
         let replay = OverrideReplay::new(me, overrides.clone(), consensus.clone(), proposer, reconciler.clone());
         let monitor = Arc::new(PoolMonitor::new(me, jobs.clone(), consensus.clone(), machine.pool_readings));
-        let logs = SerialLogs::new(domains.console_dir.clone());
         let node = backups::Node {
             id: me,
             name: self.name.clone(),
@@ -263,17 +272,6 @@ impl VmService {
             is_drill: layout.cluster().drill().exists(),
             outbox: self.outbox.clone(),
         };
-        let (links, images) = (machine.links, machine.images);
-        let migrator = Arc::new(Migrator {
-            me,
-            jobs: jobs.clone(),
-            links,
-            images,
-            logs: logs.clone(),
-            usage: self.usage.clone(),
-            reconciler: reconciler.clone(),
-            observations: machine.observations,
-        });
         self.storage.attach(migrator.clone());
         self.reconciler.attach(reconciler.clone(), overrides);
         self.agents.attach(hypervisor.clone());
@@ -285,7 +283,7 @@ impl VmService {
             Box::pin(self.backups.attach(node, periodic.clone())),
             Box::pin(notes.clone().maintain(jobs.clone(), periodic.clone())),
             Box::pin(self.disks.clone().maintain(periodic.clone())),
-            Box::pin(migrator.maintain(periodic.clone())),
+            Box::pin(migrator.maintain_replicas(periodic.clone())),
         ];
         upkeep.into_iter().for_each(|work| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work))));
         let probes: Vec<Arc<dyn Probe>> = vec![

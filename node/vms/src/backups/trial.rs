@@ -1,7 +1,7 @@
 //! Proves a backup: restores it under an id of its own, boots it without network, and removes it again.
 
 use super::{Backups, Error, Result};
-use crate::reconcile::{DiskJobs as _, Files};
+use crate::reconcile::Files;
 use std::{path::Path, time::Duration};
 use tokio::time::Instant;
 use waifud_hypervisor::{Drive, ExtraDisk, TrialState};
@@ -57,7 +57,7 @@ impl Backups {
         let spec = self.node.domains.domain(vm, files, unconnected);
         let log = spec.serial_log.clone();
         tokio::fs::write(&log, "").await.map_err(|error| Error::File(log.clone(), error))?;
-        jobs.install_variables(vm).await.map_err(|error| Error::NoAnswer(error.to_string()))?;
+        jobs.install_firmware(vm).await.map_err(|error| Error::NoAnswer(error.to_string()))?;
         task.log("booting the guest");
         jobs.hypervisor.begin_trial(spec).await?;
         task.cancellable(self.answer(vm, &log, expect)).await?

@@ -3,6 +3,7 @@
 use crate::jobs::{Jobs, Result, queue::Work};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
+use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
     vm::{Phase, Vm},
@@ -24,7 +25,7 @@ pub(crate) struct Seen {
 
 impl Jobs {
     pub fn danger(&self, vm: VmId) -> Option<(String, String)> {
-        self.queue(vm).state().dangers.lasting.clone()
+        lock(&self.on_ceph).get(&vm)?.dangers.lasting.clone()
     }
 
     /// Never returns.
@@ -35,8 +36,8 @@ impl Jobs {
                 if vm.phase == Phase::Live && vm.spec.disks().any(|(pool, _)| self.pools.is_shared(pool)) {
                     result = result.and(self.look_for_danger(&vm).await);
                     sleep(BETWEEN_VMS).await;
-                } else {
-                    self.queue(vm.id).state().dangers = Seen::default();
+                } else if let Some(known) = lock(&self.on_ceph).get_mut(&vm.id) {
+                    known.dangers = Seen::default();
                 }
             }
             Ok(result.map(|()| Next::After(LOOK_EVERY))?)
@@ -58,12 +59,12 @@ impl Jobs {
         }
         let found = self.pools.danger(vm.id, &self.hypervisor.open_files(vm.id).await?).await?;
         let is_busy = self.moves.of(vm.id).is_some() || self.tasks.is_running(|task| task.object == Object::Vm(vm.id));
-        let queue = self.queue(vm.id);
-        let mut state = queue.state();
-        if matches!(found, Some((_, Danger::SecondClient(_)))) && (is_busy || state.has(Work::Job)) {
+        if matches!(found, Some((_, Danger::SecondClient(_)))) && (is_busy || self.queue(vm.id).state().has(Work::Job))
+        {
             return Ok(());
         }
-        let Seen { last, lasting } = &mut state.dangers;
+        let mut on_ceph = lock(&self.on_ceph);
+        let Seen { last, lasting } = &mut on_ceph.entry(vm.id).or_default().dangers;
         let before = std::mem::replace(last, found.clone());
         let now =
             found.filter(|found| Some(found) == before.as_ref()).map(|(which, danger)| describe(vm, &which, danger));

@@ -4,7 +4,7 @@
 
 use crate::{
     jobs::{Jobs, Result, on_file},
-    reconcile::{Obstacle, cards},
+    reconcile::cards,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,14 +21,15 @@ use waifud_model::{
     ids::{NodeId, VmId},
     vm::{Phase, Vm},
 };
-use waifud_storage::volumes::{CephAccess, ImageOwnership, VolumeError, is_on_ceph};
+use waifud_storage::volumes::{CephAccess, VolumeError, is_on_ceph};
 use waifud_tasks::{Next, Periodic};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// What this run of the daemon has stored in Ceph for a guest.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct Shared {
+/// What this run of the daemon has stored in Ceph for a guest, and seen there.
+#[derive(Debug, Default)]
+pub(crate) struct OnCeph {
+    pub(super) dangers: super::dangers::Seen,
     /// The disks whose clients are registered.
     registered: BTreeSet<PathBuf>,
     /// The files with its UEFI variables and its TPM, and when they were written.
@@ -41,56 +42,24 @@ async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[
 }
 
 impl Jobs {
-    /// Takes the VM's disks on Ceph if a failover has given them to this node, and destroys a guest that has lost them.
-    pub(crate) async fn hold_shared(&self, vm: &Vm) -> Result<Option<Obstacle>> {
-        let id = vm.id;
-        let name = &vm.name;
-        let image_ownership = self.pools.image_ownership(vm).await?;
-        if matches!(image_ownership, Some(ImageOwnership::Lost | ImageOwnership::Takeable)) {
-            self.hypervisor.force_stop(id).await?;
+    pub(crate) async fn register_new_clients(&self, vm: VmId) -> Result<()> {
+        let open = self.open_on_ceph(vm).await?;
+        if open == lock(&self.on_ceph).entry(vm).or_default().registered {
+            return Ok(());
         }
-        if image_ownership == Some(ImageOwnership::Takeable) && self.pools.has_former_disks(vm).await? {
-            self.pools.depart_by_failover(vm).await?;
-        }
-        let remedy =
-            format!("If this lasts, see waifuctl doctor; to start it anyway: waifuctl failover {name} --force");
-        match image_ownership {
-            Some(ImageOwnership::Lost) => {
-                let why =
-                    format!("another node has taken its disks on Ceph over, which this node's state lacks. {remedy}");
-                return Ok(Some(Obstacle::Unavailable(why)));
-            }
-            _ if vm.moves.current.is_some() => return Ok(None),
-            Some(ImageOwnership::Lent) => {
-                let why = format!(
-                    "a move that this node's state lacks has given its disks on Ceph to another node. {remedy}"
-                );
-                return Ok(Some(Obstacle::Unavailable(why)));
-            }
-            _ => self.pools.take_from_others(vm).await?,
-        }
-        if image_ownership.is_some() {
-            // A disk that was attached is a client of its own.
-            let open = self.open_on_ceph(id).await?;
-            if open != self.queue(id).state().shared.registered {
-                self.register(id, open).await?;
-            }
-            self.pools.share_state(vm).await?;
-            self.share_variables(vm).await?;
-        }
-        Ok(None)
+        self.register(vm, open).await
     }
 
-    async fn share_variables(&self, vm: &Vm) -> Result<()> {
+    pub(crate) async fn share_variables(&self, vm: &Vm) -> Result<()> {
         let is_uefi = vm.spec.hardware.firmware == Firmware::Uefi || cfg!(target_arch = "aarch64");
         if !(is_uefi || vm.spec.hardware.tpm) || !self.pools.is_shared(&vm.spec.hardware.pool) {
             return Ok(());
         }
         let path = self.hypervisor.firmware_files(vm.id).await?;
         let now = Some((path.clone(), written_at(path).await?));
-        if self.queue(vm.id).state().shared.variables != now {
+        if lock(&self.on_ceph).entry(vm.id).or_default().variables != now {
             self.pools.share_variables(vm, &self.variables(vm.id, vm.disk_life).await?).await?;
-            self.queue(vm.id).state().shared.variables = now;
+            lock(&self.on_ceph).entry(vm.id).or_default().variables = now;
         }
         Ok(())
     }
@@ -101,13 +70,13 @@ impl Jobs {
 
     /// Registers the guest's clients of these disks. A guest that comes too late for that is destroyed.
     pub(crate) async fn register(&self, vm: VmId, open: BTreeSet<PathBuf>) -> Result<()> {
-        self.queue(vm).state().shared.registered.clear();
+        lock(&self.on_ceph).entry(vm).or_default().registered.clear();
         let registered = self.pools.register(vm, &open).await;
         if matches!(registered, Err(VolumeError::HeldElsewhere(_))) {
             self.hypervisor.force_stop(vm).await?;
         }
         registered?;
-        self.queue(vm).state().shared.registered = open;
+        lock(&self.on_ceph).entry(vm).or_default().registered = open;
         Ok(())
     }
 
@@ -145,11 +114,8 @@ impl Jobs {
     }
 
     async fn notice_variables(&self) -> Result<()> {
-        let queues = lock(&self.queues).clone();
-        for (vm, queue) in queues {
-            let known = Some(queue.state())
-                .filter(|state| state.generation.is_some())
-                .and_then(|state| state.shared.variables.clone());
+        let all: Vec<_> = lock(&self.on_ceph).iter().map(|(vm, known)| (*vm, known.variables.clone())).collect();
+        for (vm, known) in all {
             if let Some((path, at)) = known
                 && written_at(path).await? != at
             {

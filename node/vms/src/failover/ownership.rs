@@ -1,9 +1,9 @@
-//! Decides whether this node may start a VM with a replica. Another node may have taken the VM over while this one was off,
+//! What shows whether this node may start a VM with a replica. Another node may have taken the VM over while this one was off,
 //! and this node's state may not show that.
 
 use crate::{
     jobs::{Jobs, Result},
-    reconcile::DesiredVm,
+    reconcile::{DesiredVm, Owner},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Mutex};
@@ -11,7 +11,7 @@ use waifud_common::{
     clock::{Clock as _, SystemClock},
     mutex::lock,
 };
-use waifud_model::{ids::VmId, time::Timestamp, vm::Desired};
+use waifud_model::{ids::VmId, time::Timestamp, vm::Vm};
 
 /// With fewer voters, the other node can have begun a history of its own.
 const VOTERS_MIN: usize = 3;
@@ -46,46 +46,32 @@ impl KnownOwnership {
         lock(&self.known).insert(vm, ownership);
     }
 
+    /// The answer of the replica's node, if one has come meanwhile, counts for more.
+    pub(crate) fn confirm(&self, vm: &Vm) {
+        let mut known = lock(&self.known);
+        if vm.moves.replica.is_none() || !known.contains_key(&vm.id) {
+            known.insert(vm.id, Ownership::Owner);
+        }
+    }
+
     pub(crate) fn forget(&self, vm: VmId) {
         lock(&self.known).remove(&vm);
     }
 }
 
 impl Jobs {
-    /// Why the guest must not be started yet.
-    pub(crate) async fn why_not_start(
-        &self,
-        DesiredVm { vm, overridden_at, .. }: &DesiredVm,
-    ) -> Result<Option<String>> {
-        let (name, Some(replica)) = (&vm.name, &vm.moves.replica) else {
-            self.ownership.set(vm.id, Ownership::Owner);
-            return Ok(None);
-        };
-        let other = &replica.name;
-        let why = match self.ownership.of(vm.id) {
-            Some(Ownership::Replaced(epoch)) if epoch > vm.moves.epoch => format!(
-                "{other} has taken it over, which this node's state lacks. If waifuctl doctor says that their histories \
-                 differ, run here: waifud rejoin"
-            ),
-            Some(_) => return Ok(None),
-            None => {
-                let is_asked_for = vm.power_at.max(*overridden_at) > Some(self.ownership.started);
-                let has_majority =
-                    self.notes.is_current() && self.consensus.status().borrow().voters.len() >= VOTERS_MIN;
-                let is_on = self.hypervisor.find(vm.id).await?.is_some_and(|domain| domain.state.is_active());
-                if is_on
-                    || (is_asked_for && vm.desired != Desired::Stopped)
-                    || (has_majority && self.record(vm.id).await.is_ok())
-                {
-                    self.ownership.set(vm.id, Ownership::Owner);
-                    return Ok(None);
-                }
-                format!(
-                    "{other} has its replica, and has not confirmed yet that it did not take it over. If you are sure: \
-                     waifuctl start {name}"
-                )
-            }
-        };
-        Ok(Some(why).filter(|_| vm.desired != Desired::Stopped))
+    pub(crate) async fn owner(&self, DesiredVm { vm, overridden_at, .. }: &DesiredVm) -> Result<Owner> {
+        let is_agreed = || self.notes.is_current() && self.consensus.status().borrow().voters.len() >= VOTERS_MIN;
+        // Without a replica, the plan does not look at these.
+        let matters = vm.moves.replica.is_some();
+        Ok(match self.ownership.of(vm.id) {
+            Some(Ownership::Owner) => Owner::Confirmed,
+            Some(Ownership::Replaced(epoch)) => Owner::Replaced(epoch),
+            None => Owner::Unconfirmed {
+                is_on: matters && self.hypervisor.find(vm.id).await?.is_some_and(|domain| domain.state.is_active()),
+                is_asked_for: vm.power_at.max(*overridden_at) > Some(self.ownership.started),
+                has_majority: matters && is_agreed() && self.record(vm.id).await.is_ok(),
+            },
+        })
     }
 }

@@ -7,12 +7,14 @@
 
 mod release;
 
-use crate::jobs::{JobError, Jobs, Pair, Result, queue::Queue};
-use std::{collections::BTreeMap, time::Duration};
-use tokio::time::Instant;
+use crate::{
+    jobs::{JobError, Jobs, Pair, Result},
+    reconcile::Import,
+};
+use std::collections::BTreeMap;
 use waifud_common::causes::chain;
 use waifud_hypervisor::{
-    DomainState, ForeignChange, ForeignDomain, PauseReason,
+    ForeignChange, ForeignDomain,
     import::{self, Host, Reading},
     tpm_file,
 };
@@ -25,71 +27,41 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{DomainNote, Which, backing_files};
 
-/// How often the power button is pressed: a guest that is still booting ignores it.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
-
-/// What to do next with a domain that is still there.
-#[derive(Debug, PartialEq, Eq)]
-enum Next {
-    /// Send this to the guest. It is never forced off: its user has not agreed to lose data.
-    Ask(&'static [ForeignChange]),
-    Undefine,
-    /// A user has to act, for this reason.
-    Wait(&'static str),
-}
-
-fn next(domain: &ForeignDomain, imported: &Imported) -> Next {
-    if !import::disk_paths(domain).into_iter().eq(imported.disks().map(|disk| disk.path.as_str())) {
-        return Next::Wait("has other disks than at the import");
-    }
-    match domain.state {
-        DomainState::Off(_) if domain.saved => Next::Wait("has saved its memory; start it with virsh"),
-        DomainState::Off(_) => Next::Undefine,
-        DomainState::Running => Next::Ask(&[ForeignChange::ShutDown]),
-        DomainState::Paused(PauseReason::Asked) => Next::Ask(&[ForeignChange::Resume, ForeignChange::ShutDown]),
-        DomainState::Paused(_) => Next::Wait("is paused for a job of libvirt or by a disk error, or sleeps"),
-        DomainState::ShuttingDown => Next::Ask(&[]),
-    }
-}
-
 impl Jobs {
-    /// Continues the import of a VM's domain, if it has one. Returns what it waits for. The caller has locked the disks.
-    pub(crate) async fn import_domain(&self, vm: &Vm, queue: &Queue) -> Result<Option<String>> {
-        let Some(imported) = &vm.spec.hardware.imported else { return Ok(None) };
-        if self.pools.domain_note(vm.id, DomainNote::Imported).await?.is_some() {
-            return Ok(None);
+    /// How far the import of a VM's domain has got.
+    pub(crate) async fn import(&self, vm: &Vm) -> Result<Import> {
+        let Some(imported) = &vm.spec.hardware.imported else { return Ok(Import::Done) };
+        // A VM that is moving has its disks, and the note that shows this may already be gone.
+        if vm.moves.current.is_some() || self.pools.domain_note(vm.id, DomainNote::Imported).await?.is_some() {
+            return Ok(Import::Done);
         }
-        // A guest that was started just before its definition went is still there afterwards.
-        while let Some(domain) = self.hypervisor.foreign_domain(imported.uuid).await? {
-            let why = match next(&domain, imported) {
-                Next::Undefine => {
-                    self.note_domain(vm, &domain).await?;
-                    self.hypervisor.change_foreign(domain.uuid, ForeignChange::Undefine).await?;
-                    continue;
-                }
-                Next::Ask(changes) => {
-                    if queue.state().asked_domain.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
-                        for change in changes {
-                            self.hypervisor.change_foreign(domain.uuid, *change).await?;
-                        }
-                        queue.state().asked_domain = Some(Instant::now());
-                    }
-                    "was asked to shut down; if it does not, shut it down from inside"
-                }
-                Next::Wait(why) => why,
-            };
-            return Ok(Some(format!(
-                "domain {} {why}. To give up the import: waifuctl release {}",
-                domain.name, vm.name
-            )));
-        }
+        Ok(self
+            .hypervisor
+            .foreign_domain(imported.uuid)
+            .await?
+            .map_or(Import::Disks, |domain| Import::Domain(domain.into())))
+    }
+
+    pub(crate) async fn ask_domain(&self, vm: &Vm, change: ForeignChange) -> Result<()> {
+        let Some(imported) = &vm.spec.hardware.imported else { return Ok(()) };
+        Ok(self.hypervisor.change_foreign(imported.uuid, change).await?)
+    }
+
+    pub(crate) async fn undefine_domain(&self, vm: &Vm) -> Result<()> {
+        let Import::Domain(domain) = self.import(vm).await? else { return Ok(()) };
+        self.note_domain(vm, &domain).await?;
+        self.ask_domain(vm, ForeignChange::Undefine).await
+    }
+
+    pub(crate) async fn take_domains_disks(&self, vm: &Vm) -> Result<()> {
+        let Some(imported) = &vm.spec.hardware.imported else { return Ok(()) };
         self.pools.import_in_place(vm.id, &Which::Root(1), &imported.root).await?;
         for (record, disk) in &imported.data {
             self.pools.import_in_place(vm.id, &Which::Data(record.into()), disk).await?;
         }
         self.pools.set_domain_note(vm.id, DomainNote::Imported, import::hardware_summary(&vm.spec)).await?;
         tracing::info!(vm = %vm.id, domain = imported.domain, "took over a libvirt domain");
-        Ok(None)
+        Ok(())
     }
 
     async fn note_domain(&self, vm: &Vm, domain: &ForeignDomain) -> Result<()> {
@@ -154,23 +126,4 @@ async fn examine(disk: &mut UserDisk) -> std::result::Result<(), String> {
         disk.backing = backing_files(&disk.path).await.map_err(|error| chain(&error))?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use waifud_hypervisor::{OffReason, import::samples};
-
-    #[test]
-    fn domain_goes_only_if_it_is_off_and_unchanged() {
-        let imported = samples::spec(samples::WINDOWS).hardware.imported.unwrap();
-        let mut domain = samples::domain(samples::WINDOWS);
-        assert_eq!(next(&domain, &imported), Next::Ask(&[ForeignChange::ShutDown]));
-        domain.state = DomainState::Off(OffReason::ShutDown);
-        assert_eq!(next(&domain, &imported), Next::Undefine);
-        assert!(matches!(next(&ForeignDomain { saved: true, ..domain.clone() }, &imported), Next::Wait(_)));
-        // As after an external snapshot: the file of the import is outdated now.
-        domain.paths.insert("vda".to_owned(), "/overlay.qcow2".to_owned());
-        assert!(matches!(next(&domain, &imported), Next::Wait(_)));
-    }
 }

@@ -10,14 +10,14 @@
 //!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
 //!   backups ───► reading ──────┤
 //!          └───► checkpoints ──┤
-//!   other nodes ► migration ───┤
-//!   reconcile ─► access ───────┴─► import, removal ─► release
+//!   other nodes ► moves ───────┤
+//!   reconcile ─────────────────┴─► import, removal ─► release
 //! ```
 
-mod access;
 mod checkpoints;
 mod export;
 pub(crate) mod firmware;
+mod for_reconcile;
 mod freeze;
 pub(crate) mod queue;
 mod reading;
@@ -29,7 +29,12 @@ pub(crate) mod transfers;
 mod upkeep;
 pub(crate) mod wake_set;
 
-use crate::{ahead::Notes, failover::ownership::KnownOwnership, moves::MoveNotes, reconcile::Proposer};
+use crate::{
+    ahead::Notes,
+    failover::{fencing::OnCeph, ownership::KnownOwnership},
+    moves::MoveNotes,
+    reconcile::Proposer,
+};
 pub use firmware::Pair;
 pub use queue::Problem;
 use queue::{Job, Queue};
@@ -39,12 +44,12 @@ pub use removal::why_undeletable;
 pub use retention::SAFETY_KEPT_FOR;
 pub use snapshots::Wanted;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError};
 use waifud_hypervisor::{FullHypervisor, HypervisorError};
@@ -73,6 +78,8 @@ pub enum JobError {
     State(#[from] ReadError),
     #[error("could not use {}", .0.display())]
     File(PathBuf, #[source] io::Error),
+    #[error("its disks do not answer")]
+    DisksHang,
     #[error("the task was cancelled")]
     Cancelled,
     #[error("the VM is being deleted, or has moved to another node")]
@@ -150,13 +157,16 @@ pub struct Jobs {
     pub moves: MoveNotes,
     /// The VMs for whose replicas this node may have a part.
     pub(crate) replicas: WakeSet,
+    /// Why the last work on a VM's replica has failed.
+    replica_problems: Mutex<BTreeMap<VmId, String>>,
     pub(crate) ownership: KnownOwnership,
+    pub(crate) on_ceph: Mutex<BTreeMap<VmId, OnCeph>>,
     pub(crate) queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
     scheduled: Semaphore,
     /// Changes when a VM may need upkeep.
     due: watch::Sender<()>,
     /// The VMs that reconcile has to look at.
-    changed: (Mutex<BTreeSet<VmId>>, Notify),
+    changed: WakeSet,
 }
 
 impl Jobs {
@@ -172,6 +182,8 @@ impl Jobs {
         frozen: PathBuf,
         moves: MoveNotes,
     ) -> Self {
+        let changed = WakeSet::default();
+        moves.vms().into_iter().for_each(|vm| changed.wake(vm));
         Self {
             pools,
             hypervisor,
@@ -183,11 +195,13 @@ impl Jobs {
             frozen,
             moves,
             replicas: WakeSet::default(),
+            replica_problems: Mutex::default(),
             ownership: KnownOwnership::default(),
+            on_ceph: Mutex::default(),
             queues: Mutex::default(),
             scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
             due: watch::Sender::default(),
-            changed: Default::default(),
+            changed,
         }
     }
 
@@ -200,7 +214,16 @@ impl Jobs {
 
     /// Why the last round for the replica of a VM has failed.
     pub fn replica_problem(&self, vm: VmId) -> Option<String> {
-        self.queue(vm).state().replica_problem.clone()
+        lock(&self.replica_problems).get(&vm).cloned()
+    }
+
+    /// Returns the problem before.
+    pub(crate) fn set_replica_problem(&self, vm: VmId, problem: Option<String>) -> Option<String> {
+        let mut all = lock(&self.replica_problems);
+        match problem {
+            Some(problem) => all.insert(vm, problem),
+            None => all.remove(&vm),
+        }
     }
 
     /// The copies that moves have left here, and that expire by themselves.
@@ -212,12 +235,17 @@ impl Jobs {
 
     /// Whether a VM has a move that this node has not given up.
     pub fn is_moving(&self, vm: &Vm) -> bool {
-        vm.moves.current.as_ref().is_some_and(|current| self.queue(vm.id).state().given_up != Some(current.id))
+        vm.moves.current.as_ref().is_some_and(|current| !self.moves.is_given_up(vm.id, current.id))
     }
 
     /// Makes this node's state survive a power cut, before something is done that only that state justifies.
     pub(crate) async fn sync_state(&self) -> Result<()> {
         self.consensus.sync().await.map_err(|error| JobError::Sync(error.into()))
+    }
+
+    /// Keeps reconcile and the jobs away from the files of a VM while the result exists.
+    pub async fn exclusive(&self, vm: VmId) -> impl Send + use<> {
+        self.queue(vm).exclusive().await
     }
 
     /// Lets reconcile look at all VMs, because a pool has changed.
@@ -226,8 +254,7 @@ impl Jobs {
     }
 
     pub(crate) fn wake(&self, vm: VmId) {
-        lock(&self.changed.0).insert(vm);
-        self.changed.1.notify_one();
+        self.changed.wake(vm);
     }
 
     pub(crate) fn queue(&self, vm: VmId) -> Arc<Queue> {

@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use waifud_common::mutex::lock;
 use waifud_model::{
-    ids::{Generation, SnapshotId, TaskId, VmId},
+    ids::{Generation, SnapshotId, VmId},
     name::PoolName,
 };
 use waifud_storage::volumes::Which;
@@ -86,27 +86,14 @@ pub(crate) struct State {
     pub(crate) moving: Option<(Which, PoolName)>,
     /// Stops the merge or move.
     pub(crate) interrupt: CancellationToken,
-    /// Whether a [`Work::Change`] has started since the last pass.
-    pub(crate) job_ran: bool,
-    /// Its guest has come from another node since the last pass.
-    pub(crate) has_arrived: bool,
+    /// How many [`Work::Change`] have started.
+    changes: u64,
     /// The generation that reconcile has seen last; none if it has not seen the VM as a live one of this node.
     pub(crate) generation: Option<Generation>,
-    /// The move to another node that reconcile has seen last. It starts no guest during that.
-    pub(crate) migration: Option<TaskId>,
-    /// A move whose guest stays here, although the cluster could not record that yet.
-    pub(crate) given_up: Option<TaskId>,
-    pub(crate) is_paused_for_room: bool,
     pub(crate) needs_upkeep: bool,
     /// There is no upkeep before this time, unless the VM is changed.
     pub(crate) rests_until: Option<Instant>,
     pub(crate) problem: Option<Problem>,
-    /// Why the last work on its replica has failed.
-    pub(crate) replica_problem: Option<String>,
-    /// When the domain that the VM takes over was last asked to shut down.
-    pub(crate) asked_domain: Option<Instant>,
-    pub(crate) shared: crate::failover::fencing::Shared,
-    pub(crate) dangers: crate::failover::dangers::Seen,
 }
 
 impl State {
@@ -127,13 +114,13 @@ impl State {
             return false;
         }
         self.line.iter_mut().for_each(|other| other.has_started |= other.ticket == entry.ticket);
-        self.job_ran |= entry.work == Work::Change;
+        self.changes += u64::from(entry.work == Work::Change);
         true
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub struct Queue {
     state: Mutex<State>,
     /// Work has left the line.
     shortened: Notify,
@@ -153,6 +140,28 @@ impl Queue {
     pub(crate) fn need_upkeep(&self) {
         self.state().needs_upkeep = true;
         self.due.send_replace(());
+    }
+
+    pub(crate) fn changes(&self) -> u64 {
+        self.state().changes
+    }
+
+    /// Stops a merge or move, which begins again later. Returns true if there was one.
+    pub(crate) async fn interrupt(self: &Arc<Self>) -> bool {
+        if !self.state().has(Work::Transfer) {
+            return false;
+        }
+        self.state().interrupt.cancel();
+        drop(self.start(Work::Transfer).await);
+        true
+    }
+
+    /// Keeps passes and jobs away from the VM's files while the result exists.
+    pub(crate) async fn exclusive(self: &Arc<Self>) -> Place {
+        let place = self.start(Work::Change).await;
+        self.need_upkeep();
+        self.interrupt().await;
+        place
     }
 
     /// Joins the line at once, and completes when the work may start.

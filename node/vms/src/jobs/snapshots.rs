@@ -156,7 +156,7 @@ impl Jobs {
         // This is the last point before the guest itself is sent.
         if snapshot.live
             && snapshot.is_point()
-            && self.moves.of(vm).is_some_and(|note| note.is_live && Some(note.id) != self.queue(vm).state().given_up)
+            && self.moves.of(vm).is_some_and(|note| note.is_live && !self.moves.is_given_up(vm, note.id))
         {
             self.pools.add_covers(&mut prepared).await?;
         }

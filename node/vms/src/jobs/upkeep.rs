@@ -93,8 +93,7 @@ impl Jobs {
         let turn = queue.start(Work::Job).await;
         queue.state().needs_upkeep = false;
         self.thaw(vm).await;
-        let migration = queue.state().migration;
-        let is_moving = migration.is_some() && migration != queue.state().given_up;
+        let is_moving = self.record(vm).await.is_ok_and(|record| self.is_moving(&record));
         let scheduled = if is_moving { Ok(()) } else { self.follow_schedule(vm).await };
         // Merges and moves wait for a backup or a round, whose end asks for upkeep again.
         let must_wait = is_moving || [Work::Backup, Work::Round].into_iter().any(|work| queue.state().has(work));

@@ -1,4 +1,4 @@
-//! Runs one task at a time for each VM that has to be looked at.
+//! The VMs that have to be looked at. Any number of wake-ups for one VM count as one.
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use std::{collections::BTreeSet, sync::Mutex};
@@ -20,7 +20,7 @@ impl WakeSet {
         self.added.notify_one();
     }
 
-    async fn next(&self, busy: &BTreeSet<VmId>) -> VmId {
+    pub(crate) async fn next(&self, busy: &BTreeSet<VmId>) -> VmId {
         loop {
             if let Some(vm) = lock(&self.due).extract_if(.., |vm| !busy.contains(vm)).next() {
                 return vm;
@@ -42,7 +42,7 @@ impl WakeSet {
                     let task = AbortOnDropHandle::new(waifud_tasks::spawn(follow(vm)));
                     running.push(async move {
                         if let Err(error) = task.await {
-                            tracing::error!(%vm, %error, "the task of a move or a replica has failed");
+                            tracing::error!(%vm, %error, "the task of a replica has failed");
                         }
                         vm
                     });

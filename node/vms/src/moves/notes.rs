@@ -1,8 +1,8 @@
 //! A node's notes of the moves that it takes part in. One is written before a move changes anything here, and removed when
-//! the VM has arrived or nothing is left of it. Reconcile keeps away from the VM in between, except on the source of a
-//! move that still runs.
+//! the VM has arrived or nothing is left of it. In between, reconcile only waits for the outcome, except on the
+//! source of a move that still runs.
 
-use crate::jobs::{Result, on_file, wake_set::WakeSet};
+use crate::jobs::{Result, on_file};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,7 +48,8 @@ pub struct MoveNote {
 pub struct MoveNotes {
     dir: PathBuf,
     all: Mutex<BTreeMap<VmId, MoveNote>>,
-    pub(crate) due: WakeSet,
+    /// The moves whose guests stay here, although the cluster could not record that yet.
+    given_up: Mutex<BTreeMap<VmId, TaskId>>,
 }
 
 impl MoveNotes {
@@ -65,17 +66,23 @@ impl MoveNotes {
                 all.extend(files::read_json(&path, &remedy)?.map(|note| (vm, note)));
             }
         }
-        let due = WakeSet::default();
-        all.keys().for_each(|vm| due.wake(*vm));
-        Ok(Self { dir, all: Mutex::new(all), due })
+        Ok(Self { dir, all: Mutex::new(all), given_up: Mutex::default() })
     }
 
     pub fn of(&self, vm: VmId) -> Option<MoveNote> {
         lock(&self.all).get(&vm).cloned()
     }
 
-    pub(crate) fn wake(&self, vm: VmId) {
-        self.due.wake(vm);
+    pub(crate) fn vms(&self) -> Vec<VmId> {
+        lock(&self.all).keys().copied().collect()
+    }
+
+    pub(crate) fn give_up(&self, vm: VmId, id: TaskId) {
+        lock(&self.given_up).insert(vm, id);
+    }
+
+    pub(crate) fn is_given_up(&self, vm: VmId, id: TaskId) -> bool {
+        lock(&self.given_up).get(&vm) == Some(&id)
     }
 
     pub(crate) async fn set(&self, vm: VmId, note: MoveNote) -> Result<()> {
@@ -84,7 +91,6 @@ impl MoveNotes {
         on_file(self.path(vm), move |path| files::private_dir(&dir).and_then(|()| files::replace(path, &text?)))
             .await?;
         lock(&self.all).insert(vm, note);
-        self.wake(vm);
         Ok(())
     }
 
@@ -92,6 +98,7 @@ impl MoveNotes {
         let dir = self.dir.clone();
         on_file(self.path(vm), move |path| files::remove(path).and_then(|_| files::sync(&dir))).await?;
         lock(&self.all).remove(&vm);
+        lock(&self.given_up).remove(&vm);
         Ok(())
     }
 

@@ -64,13 +64,9 @@ impl Migrator {
         Ok(())
     }
 
-    /// Takes the move that reconcile has seen to its end, if there is one. An earlier move must be settled first.
-    pub(crate) async fn lead(&self, vm: VmId) -> Result<()> {
+    /// Takes a move to its end. Reconcile has cleared up after any earlier one.
+    pub(crate) async fn lead(&self, vm: VmId, id: TaskId) -> Result<()> {
         let note = self.jobs.moves.of(vm);
-        let seen = self.jobs.queue(vm).state().migration;
-        let Some(id) = seen.filter(|id| note.as_ref().is_none_or(|note| note.id == *id)) else {
-            return Ok(());
-        };
         let Some((_, first)) = self.current(vm, id).await? else { return Ok(()) };
         let detail = format!("to {} ({})", first.to_name, first.mode);
         let task = self.jobs.tasks.begin_with_id(id, Kind::Migration, Object::Vm(vm), detail, first.by.clone());
@@ -113,7 +109,7 @@ impl Migrator {
         let why = run.attempt.failure.unwrap_or_else(|| "the VM was deleted or replaced".to_owned());
         task.end((end != Some(MigrationPhase::Switched)).then_some(why));
         // Before the work that waits in the queue, which would fail.
-        if end == Some(MigrationPhase::Undone) && self.jobs.queue(vm).state().given_up != Some(id) {
+        if end == Some(MigrationPhase::Undone) && !self.jobs.moves.is_given_up(vm, id) {
             self.jobs.merge_covers(vm).await
         } else {
             Ok(())
@@ -126,7 +122,7 @@ impl Migrator {
         if let Some(note) = self.jobs.moves.of(vm) {
             self.jobs.pools.reclaim(vm, &note.shared, id).await?;
         }
-        self.jobs.queue(vm).state().given_up = Some(id);
+        self.jobs.moves.give_up(vm, id);
         Ok(())
     }
 

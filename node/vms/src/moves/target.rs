@@ -198,6 +198,7 @@ impl Migrator {
                 self.jobs.pools.depart_by_failover(&record).await?;
             }
             moves.set(vm, MoveNote { is_incoming: true, ..note.clone() }).await?;
+            self.jobs.wake(vm);
         }
         let pools = &self.jobs.pools;
         let _hold = pools.hold(vm, note.needed, images.keys().cloned().collect(), &self.expendable().await?).await?;

@@ -1,75 +1,57 @@
-//! How reconcile shares the disks of a VM with its jobs: snapshots, merges and moves. The defaults are those for a node
-//! without jobs, as in simulations.
+//! Reconcile's port to the rest of the work on a VM's disks. Looking changes neither a guest nor a disk: only steps do.
 
-use super::{DesiredVm, plan::Obstacle};
-use std::{collections::BTreeSet, error::Error, fmt::Debug, path::PathBuf};
+use super::{ClaimStep, Claims, DesiredVm, EndStep, Ending};
+use crate::jobs::queue::Queue;
+use std::{error::Error, fmt::Debug, sync::Arc};
 use waifud_macros::async_trait;
-use waifud_model::{ids::VmId, vm::Vm};
+use waifud_model::{
+    ids::{TaskId, VmId},
+    vm::Vm,
+};
 
 pub type DiskJobError = Box<dyn Error + Send + Sync>;
 
-/// While this exists, no job changes which files a VM's disks are, or pauses its guest.
-#[derive(Debug, Default)]
-pub struct DiskAccess {
-    /// Keeps the jobs out.
-    pub guard: Option<Box<dyn Debug + Send + Sync>>,
-    /// Why the guest must not run.
-    pub obstacle: Option<Obstacle>,
-    /// Whether a job has had access since the last call.
-    pub job_ran: bool,
-    /// The disks of the VM that are outside the pools.
-    pub user_disks: BTreeSet<PathBuf>,
-    /// A move between nodes has left something here, and must complete or remove that first.
-    pub has_unfinished_move: bool,
-    /// The guest has come from another node since the last pass.
-    pub has_arrived: bool,
-}
-
 #[async_trait]
 pub trait DiskJobs: Send + Sync + Debug {
-    /// Called before each pass, with the VM's record. It never waits for a copy of data.
-    async fn access(&self, _id: VmId, _vm: Option<&DesiredVm>) -> DiskAccess {
-        DiskAccess::default()
-    }
+    fn queue(&self, vm: VmId) -> Arc<Queue>;
 
-    /// Stops a merge or move, which begins again later. Returns true if there was one.
-    async fn interrupt(&self, _vm: VmId) -> bool {
-        false
-    }
+    /// Gives the jobs the record that a pass begins with. They give up the work that it no longer asks for.
+    fn follow_record(&self, id: VmId, vm: Option<&Vm>);
+
+    /// Waits until a job, a move or a pool has changed something for a VM, which may be another node's.
+    async fn changed(&self) -> VmId;
+
+    /// Adds a message to the VM's history.
+    fn report(&self, vm: VmId, message: String);
+
+    /// What a move has left to do here; or a failover, unless the VM is assigned to this node.
+    async fn ending(&self, vm: VmId, is_assigned: bool) -> Result<Option<Ending>, DiskJobError>;
+
+    async fn claims(&self, desired: &DesiredVm) -> Result<Claims, DiskJobError>;
+
+    /// Which of the VM's pools is too full for a guest, as text for users. Fails if its disks cannot be used.
+    async fn full_pool(&self, vm: &Vm) -> Result<Option<String>, DiskJobError>;
+
+    async fn end(&self, vm: VmId, ending: &Ending, step: EndStep) -> Result<(), DiskJobError>;
+
+    async fn claim(&self, vm: &Vm, step: ClaimStep) -> Result<(), DiskJobError>;
+
+    /// Copies the VM to the target of this move, until the record no longer has that.
+    async fn send_vm(&self, vm: VmId, id: TaskId) -> Result<(), DiskJobError>;
 
     /// Keeps what the VM had before a restore or recreation as a snapshot. Its guest is off.
-    async fn save_replaced(&self, _vm: &Vm) -> Result<(), DiskJobError> {
-        Ok(())
-    }
+    async fn save_replaced(&self, vm: &Vm) -> Result<(), DiskJobError>;
 
     /// Gives the domain the UEFI variables and the TPM that came with its root disk, once, and switches Secure Boot in them. Its
     /// guest is off.
-    async fn install_variables(&self, _vm: &Vm) -> Result<(), DiskJobError> {
-        Ok(())
-    }
+    async fn install_variables(&self, vm: &Vm) -> Result<(), DiskJobError>;
 
-    /// Called before the guest starts. If this returns true, it must start paused, and run only after [`Self::admit`].
-    async fn fence(&self, _vm: &Vm) -> Result<bool, DiskJobError> {
-        Ok(false)
-    }
+    /// Does what [`Step::Fence`](super::Step::Fence) says. The guest is off.
+    async fn fence(&self, vm: &Vm) -> Result<(), DiskJobError>;
 
-    /// Called before a paused guest is resumed.
-    async fn admit(&self, _vm: VmId) -> Result<(), DiskJobError> {
-        Ok(())
-    }
+    /// Registers the guest's clients of Ceph, if it has any. It must not be resumed before this has succeeded.
+    async fn register(&self, vm: VmId) -> Result<(), DiskJobError>;
 
     /// Does what [`Step::HandOver`](super::Step::HandOver) says. The guest is off.
-    async fn hand_over(&self, _vm: &Vm) -> Result<(), DiskJobError> {
-        Ok(())
-    }
-
-    /// Waits until a job or a pool has changed something for a VM.
-    async fn changed(&self) -> VmId {
-        std::future::pending().await
-    }
+    async fn hand_over(&self, vm: &Vm) -> Result<(), DiskJobError>;
 }
-
-#[derive(Debug)]
-pub struct NoDiskJobs;
-
-impl DiskJobs for NoDiskJobs {}

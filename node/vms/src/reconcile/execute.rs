@@ -135,7 +135,12 @@ impl Executor {
     ) -> Result<(), StepError> {
         match (step, desired) {
             (Step::Suspend, _) => self.hypervisor.suspend(id).await?,
-            (Step::Resume, _) => self.resume(id).await?,
+            (Step::Fence, Some(desired)) => self.jobs.fence(&desired.vm).await?,
+            // One step, so that no plan can have the second part without the first.
+            (Step::Resume, _) => {
+                self.jobs.register(id).await?;
+                self.hypervisor.resume(id).await?;
+            }
             (Step::Shutdown, _) => self.hypervisor.shutdown(id).await?,
             (Step::ForceStop, _) => self.hypervisor.force_stop(id).await?,
             (Step::Undefine, _) => self.hypervisor.undefine(id).await?,
@@ -204,22 +209,18 @@ impl Executor {
                 }
             }
             (Step::Start, Some(DesiredVm { vm, devices, .. })) => {
-                let mut is_fenced = false;
                 let mut _turn = None;
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
                     _turn = refuse_shared_disks(devices).await?;
-                    is_fenced = self.jobs.fence(vm).await?;
                     if let Err(error) = self.domain_defaults.logs().begin(id) {
                         // A missing start marker in the log is no reason to leave the guest off.
                         tracing::warn!(vm = %id, %error, "could not mark a guest's start in its console's log");
                     }
                 }
-                let mode = if is_fenced || vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
+                let mode =
+                    if seen.is_on_ceph || vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
                 self.hypervisor.start(id, vm.generation, mode).await?;
-                if is_fenced && vm.desired != Desired::Paused {
-                    self.resume(id).await?;
-                }
             }
             (Step::Adjust(Adjust::Detach(slot)), Some(desired))
                 if !may_detach(&desired.vm, *slot, seen, intent).await? =>
@@ -236,11 +237,6 @@ impl Executor {
             _ => {}
         }
         Ok(())
-    }
-
-    async fn resume(&self, vm: VmId) -> Result<(), StepError> {
-        self.jobs.admit(vm).await?;
-        Ok(self.hypervisor.resume(vm).await?)
     }
 
     /// Refuses to start a VM while another guest uses its address. A state restored from a backup lacks the guests created after it;

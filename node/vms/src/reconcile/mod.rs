@@ -16,10 +16,10 @@
 //! ```
 
 mod backoff;
-mod burst;
 mod disk_jobs;
 mod domain_spec;
 mod execute;
+pub mod fake_jobs;
 mod guest_probe;
 mod history;
 pub mod override_replay;
@@ -39,12 +39,16 @@ mod task;
 mod tests;
 
 pub use backoff::Backoff;
-pub use disk_jobs::{DiskAccess, DiskJobError, DiskJobs, NoDiskJobs};
+pub use disk_jobs::{DiskJobError, DiskJobs};
 pub use domain_spec::{DomainDefaults, Files};
 pub use domain_spec::{answer_file, cards};
 pub use plan::{
     Adjust, Attempt, Difference, GuestTimeouts, Hold, MoveAttempt, MoveStep, Observed, Obstacle, Pending, Plan, Recent,
     Step, TargetGuest, Way, differences, plan, plan_move,
+};
+pub use plan::{
+    claim::{ClaimStep, Claims, Import, Owner},
+    ending::{EndStep, Ending, MoveOutcome},
 };
 pub use ports::{DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation};
 pub use settings::Settings;
@@ -64,7 +68,7 @@ use tokio::{sync::Mutex, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 use waifud_hypervisor::Hypervisor;
 use waifud_model::{ids::VmId, observed::Sighting};
-use waifud_net::{GuestNetwork, NetworkError};
+use waifud_net::GuestNetwork;
 use waifud_storage::{images::ImageStore, volumes::Volumes};
 
 #[derive(Debug, Clone)]
@@ -121,16 +125,6 @@ impl Reconciler {
         if let Some(vm) = self.shared.executor.reserved.vm_at(ip) {
             self.shared.statuses.record_sighting(vm, Sighting::Metadata, None);
         }
-    }
-
-    /// Frees the address of a VM that has moved away, unless another VM of this node has it by now.
-    pub(crate) async fn release_address(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
-        let Executor { network, reserved, .. } = &self.shared.executor;
-        if reserved.vm_at(ip).is_none_or(|holder| holder == vm) {
-            network.release(vm, ip).await?;
-            reserved.forget(ip);
-        }
-        Ok(())
     }
 
     pub fn status(&self, vm: VmId) -> Option<VmStatus> {

@@ -2,12 +2,12 @@
 //! decisions about a VM.
 
 use super::{
-    burst::Burst,
     execute::Executor,
     guest_probe,
     ports::Proposer,
     task::{Notifier, Shared, Target, Task, is_news},
 };
+use futures::FutureExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future,
@@ -21,10 +21,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use waifud_hypervisor::{DomainEvent, DomainState};
-use waifud_model::{
-    ids::{Generation, VmId},
-    vm::{Desired, Vm},
-};
+use waifud_model::ids::VmId;
 
 /// The delay before the replica is read again after an error.
 const READ_AGAIN: Duration = Duration::from_secs(1);
@@ -53,7 +50,6 @@ pub(super) struct Supervisor {
     read_at: Option<Instant>,
     /// The earliest time for the next read.
     pause_until: Instant,
-    burst: Option<Burst>,
 }
 
 impl Supervisor {
@@ -66,7 +62,6 @@ impl Supervisor {
             informed: false,
             read_at: Some(now),
             pause_until: now,
-            burst: None,
             listings: JoinSet::new(),
         }
     }
@@ -112,7 +107,7 @@ impl Supervisor {
                     Err(RecvError::Lagged(_)) => sweep.reset_immediately(),
                     Err(RecvError::Closed) => future::pending().await,
                 },
-                vm = jobs.changed() => self.wake(vm),
+                vm = jobs.changed() => self.wake_or_start(vm),
                 Some(ended) = self.running.join_next() => self.ended(ended),
                 Some(listing) = self.listings.join_next() => match listing {
                     Ok(listing) => self.compare(&listing),
@@ -157,13 +152,9 @@ impl Supervisor {
         for id in unwanted {
             self.set_target(id, Target::Absent);
         }
-        let is_new = |vm: &Vm| self.informed && vm.generation == Generation::FIRST && !self.tasks.contains_key(&vm.id);
-        let (patient, urgent): (Vec<_>, Vec<_>) =
-            desired.into_iter().partition(|one| is_new(&one.vm) && one.vm.desired == Desired::Stopped);
-        self.burst = Burst::next(self.burst, patient.len(), Instant::now());
-        self.read_at = self.burst.map(|burst| burst.ends);
+        self.read_at = None;
         self.informed = true;
-        for desired in urgent.into_iter().chain(if self.burst.is_some() { Vec::new() } else { patient }) {
+        for desired in desired {
             self.set_target(desired.vm.id, Target::Present(desired));
         }
     }
@@ -189,6 +180,15 @@ impl Supervisor {
         }
     }
 
+    /// The target of a move, and a node that a failover has replaced, have work for a VM that is not theirs.
+    fn wake_or_start(&mut self, vm: VmId) {
+        if self.tasks.contains_key(&vm) {
+            return self.wake(vm);
+        }
+        self.set_target(vm, Target::Unread);
+        self.read_soon();
+    }
+
     fn retry_all(&self) {
         for handle in self.tasks.values() {
             handle.notifier.retry.notify_one();
@@ -197,7 +197,12 @@ impl Supervisor {
 
     fn ended(&mut self, ended: Result<VmId, tokio::task::JoinError>) {
         match ended {
-            Ok(id) => drop(self.tasks.remove(&id)),
+            Ok(id) => {
+                // It may have been woken after its last pass.
+                if self.tasks.remove(&id).is_some_and(|task| task.notifier.check.notified().now_or_never().is_some()) {
+                    self.set_target(id, Target::Unread);
+                }
+            }
             Err(error) => {
                 tracing::error!(%error, "a VM's task panicked; it is started again");
                 // The error does not name the VM. Its handle has lost its receiver, and the next read starts a new task.
@@ -225,8 +230,7 @@ impl Supervisor {
                 }
             }
         }
-        // A VM that waits for the end of a burst has no task either.
-        if !self.informed || self.burst.is_some() {
+        if !self.informed {
             return;
         }
         let domains = listing.domains.iter().flat_map(BTreeMap::keys);

@@ -1,17 +1,21 @@
 //! The task of one VM: observe, plan, execute the steps, observe again; then wait until something may have changed. It ends when the
 //! VM is no longer assigned to this node and nothing is left of it here.
 
+mod claim;
+mod ending;
+
 use super::{
-    disk_jobs::DiskAccess,
     execute::{Executor, StepError},
     history::VmHistory,
-    plan::{Observed, Plan, Recent, Step, needs_restart, plan},
+    plan::{Observed, Plan, Recent, Step, ending::move_of, needs_restart, plan},
     ports::{DesiredVm, Intent, IntentError, VmLocation},
     reports::{Power, Reports},
     settings::Settings,
     status::{Guest, Statuses},
     step_limits::StepLimits,
 };
+use crate::jobs::queue::Work;
+use ending::Sending;
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -37,13 +41,15 @@ pub(super) enum Target {
     Present(Arc<DesiredVm>),
     /// The replica does not assign the VM to this node. Before anything is removed, the cluster is asked.
     Absent,
+    /// The replica has not been read for this VM yet. Only what a move or a failover has left is seen to.
+    Unread,
 }
 
 impl Target {
     fn desired(&self) -> Option<&DesiredVm> {
         match self {
             Self::Present(desired) => Some(desired),
-            Self::Absent => None,
+            Self::Absent | Self::Unread => None,
         }
     }
 }
@@ -79,6 +85,12 @@ pub(super) struct Task {
     /// The target and the steps of the last pass, if all succeeded. If the next plan for the same target has the same
     /// steps, they had no effect.
     taken: Option<(Target, Vec<Step>)>,
+    /// How often jobs had changed the disks at the last pass.
+    changes_seen: u64,
+    sending: Option<Sending>,
+    /// When a domain that is being imported was last asked to shut down.
+    asked_domain: Option<Instant>,
+    is_paused_for_room: bool,
 }
 
 enum Wait {
@@ -99,6 +111,10 @@ impl Task {
             history: VmHistory::default(),
             failures: 0,
             waits_since: None,
+            changes_seen: 0,
+            sending: None,
+            asked_domain: None,
+            is_paused_for_room: false,
             taken: None,
         }
     }
@@ -128,6 +144,7 @@ impl Task {
             }
         }
         self.shared.statuses.withdraw(self.id);
+        self.sent().await;
         self.id
     }
 
@@ -141,16 +158,32 @@ impl Task {
             // This shows the other nodes that the owner knows the VM.
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
-        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, has_unfinished_move, has_arrived } =
-            self.shared.executor.jobs.access(self.id, desired).await;
-        if let Some(desired) = desired.filter(|_| has_arrived) {
-            self.history.arrived(&desired.vm);
+        let vm = desired.map(|desired| &desired.vm);
+        if target != Target::Unread {
+            self.shared.executor.jobs.follow_record(self.id, vm);
         }
-        if has_unfinished_move {
-            return self.rest();
+        // A copy that ends after this may leave a note, which must be cleared up before the next copy begins.
+        let was_sending = self.is_sending();
+        if let Some(wait) = self.end_first(vm).await {
+            return ControlFlow::Continue(wait);
         }
+        if target == Target::Unread {
+            return ControlFlow::Break(());
+        }
+        let queue = self.shared.executor.jobs.queue(self.id);
+        let _place = queue.start(Work::Pass).await;
+        // A job may have undone the steps of the last pass, so that they are needed again.
+        if std::mem::replace(&mut self.changes_seen, queue.changes()) != self.changes_seen {
+            self.taken = None;
+        }
+        if let Some(id) = move_of(vm)
+            && !was_sending
+        {
+            self.send(id);
+        }
+        let claim::Claimed { obstacle, user_disks, is_on_ceph } = self.claim(desired).await;
         let seen = match self.in_time(self.shared.executor.observe(self.id, desired)).await {
-            Ok(seen) => Observed { obstacle, user_disks, ..seen },
+            Ok(seen) => Observed { obstacle, user_disks, is_on_ceph, ..seen },
             Err(error) => return self.failed(None, &error, desired),
         };
         match desired {
@@ -185,14 +218,8 @@ impl Task {
             self.succeeded();
             return self.rest_until(plan.hold.as_ref().and_then(super::plan::Hold::look_again));
         }
-        let is_moving = desired.is_some_and(|desired| desired.vm.moves.current.is_some());
-        if (is_moving || plan.steps.iter().any(Step::needs_disks)) && self.shared.executor.jobs.interrupt(self.id).await
-        {
+        if (move_of(vm).is_some() || plan.steps.iter().any(Step::needs_disks)) && queue.interrupt().await {
             return ControlFlow::Continue(Wait::No);
-        }
-        // A job may have run since the last pass, and may need the same steps again.
-        if job_ran {
-            self.taken = None;
         }
         if self.taken.as_ref().is_some_and(|(before, steps)| *before == target && *steps == plan.steps) {
             return self.failed(plan.steps.first().cloned(), &StepError::NoEffect, desired);

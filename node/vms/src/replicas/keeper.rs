@@ -7,10 +7,14 @@ use crate::{
         JobError, Result,
         queue::{Place, Work},
     },
-    moves::Migrator,
+    moves::{AGAIN, Migrator},
+    reconcile::EndStep,
 };
 use std::{collections::BTreeMap, time::Duration};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 use waifud_common::causes::chain;
 use waifud_model::{
@@ -20,7 +24,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{Sender, Snapshot, SnapshotKind, VolumeError, Volumes as _, wire::Wire};
 
-/// How long a failover waits for the end of a move to this node.
+/// How long the end of a move or a failover is waited for.
 const FREE_WITHIN: Duration = Duration::from_secs(15);
 
 impl Migrator {
@@ -58,7 +62,7 @@ impl Migrator {
             return Ok(true);
         }
         if let Some(vm) = record {
-            self.step_down(vm).await?;
+            self.stepped_down(vm).await?;
         }
         if record.is_some_and(|vm| vm.has_replica_on(self.me)) {
             return self.publish_point(id).await.map(|()| true);
@@ -93,28 +97,53 @@ impl Migrator {
         (queue.start(Work::Job).await, queue.start(Work::Change).await)
     }
 
-    /// Destroys the guest of a VM that another node has taken over, and keeps its disks.
-    async fn step_down(&self, vm: &Vm) -> Result<()> {
-        let jobs = &self.jobs;
-        if !self.has_disks(vm.id).await? || !jobs.notes.has_lost(vm).await? {
+    /// Whether a failover has given the VM to another node, and its disks are still here.
+    pub(crate) async fn is_replaced(&self, vm: &Vm) -> Result<bool> {
+        Ok(self.has_disks(vm.id).await? && self.jobs.notes.has_lost(vm).await?)
+    }
+
+    /// Waits until reconcile has given up such a VM.
+    async fn stepped_down(&self, vm: &Vm) -> Result<()> {
+        if !self.is_replaced(vm).await? {
             return Ok(());
         }
-        jobs.hypervisor.force_stop(vm.id).await?;
-        jobs.ownership.forget(vm.id);
-        let _turn = self.turn(vm.id).await;
-        // Reconcile may have started it again meanwhile, for the record before.
-        jobs.hypervisor.force_stop(vm.id).await?;
-        jobs.sync_state().await?;
-        jobs.notes.note_departure(vm.id).await?;
-        let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == self.me);
-        let saved = if replica.is_some() { jobs.save_lost_writes_if_whole(vm).await? } else { None };
-        self.reconciler.release_address(vm.id, vm.ip).await?;
-        self.remove_guest(vm.id).await?;
-        match (replica, saved) {
-            (Some(replica), Some(saved)) => Ok(jobs.pools.step_back(vm.id, &saved, replica.id).await?),
-            (Some(_), None) => Ok(jobs.pools.depart_for_good(vm).await?),
-            (None, _) => Ok(jobs.pools.depart_by_failover(vm).await?),
+        // The guest has the address of the new one, so it must not run until a pass or a job has ended.
+        self.jobs.hypervisor.force_stop(vm.id).await?;
+        self.jobs.wake(vm.id);
+        let until = Instant::now() + FREE_WITHIN;
+        while self.is_replaced(vm).await? {
+            if Instant::now() > until {
+                // That is the usual cause. Reconcile logs any other.
+                self.jobs.pools.check_available().await?;
+                return Err(ReplicaError::StillOwner.into());
+            }
+            sleep(AGAIN / 10).await;
         }
+        Ok(())
+    }
+
+    /// Takes one of the steps by which it does that.
+    pub(crate) async fn step_down(&self, vm: &Vm, step: EndStep) -> Result<()> {
+        let jobs = &self.jobs;
+        match (step, vm.moves.replica.as_ref().filter(|replica| replica.node == self.me)) {
+            (EndStep::DestroyGuest, _) => jobs.hypervisor.force_stop(vm.id).await?,
+            (EndStep::NoteDeparture, _) => {
+                jobs.ownership.forget(vm.id);
+                jobs.sync_state().await?;
+                jobs.notes.note_departure(vm.id).await?;
+            }
+            (EndStep::SaveLostWrites, Some(_)) => drop(jobs.save_lost_writes_if_whole(vm).await?),
+            (EndStep::RemoveGuest, _) => self.remove_guest(vm.id).await?,
+            // This finds the snapshot of the earlier step.
+            (EndStep::SetDisksAside, Some(replica)) => match jobs.save_lost_writes_if_whole(vm).await? {
+                Some(saved) => jobs.pools.step_back(vm.id, &saved, replica.id).await?,
+                None => jobs.pools.depart_for_good(vm).await?,
+            },
+            (EndStep::SetDisksAside, None) => jobs.pools.depart_by_failover(vm).await?,
+            // The others are for moves.
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Runs the work of a stream that the VM's owner has opened for this replica. A failover ends it.
@@ -132,7 +161,7 @@ impl Migrator {
         self.cleared_up(id, None).await?;
         // The VM was deleted after a failover and undeleted: this node has set its lost writes aside meanwhile.
         self.jobs.pools.take_back(id).await?;
-        self.step_down(&vm).await?;
+        self.stepped_down(&vm).await?;
         let _turn = self.turn(id).await;
         if self.has_disks_or_move(id).await? {
             return Err(ReplicaError::HasDisks.into());

@@ -42,7 +42,7 @@ fn parts(record: Option<&Vm>) -> Parts {
 
 impl Migrator {
     /// Never returns.
-    pub(crate) async fn maintain_replicas(self: &Arc<Self>, periodic: Periodic) {
+    pub async fn maintain_replicas(self: Arc<Self>, periodic: Periodic) {
         let jobs = Arc::clone(&self.jobs);
         let search = periodic.work("replica search", LOOK_EVERY).run(async move || {
             let with_snapshots = jobs.pools.inventory().await?.into_iter().filter(|item| item.which.is_none());
@@ -50,7 +50,7 @@ impl Migrator {
             found.into_iter().for_each(|vm| jobs.replicas.wake(vm));
             Ok(Next::Interval)
         });
-        tokio::join!(search, self.jobs.replicas.serve(|vm| Arc::clone(self).follow_replica(vm)));
+        tokio::join!(search, self.jobs.replicas.serve(|vm| Arc::clone(&self).follow_replica(vm)));
     }
 
     /// Waits until the nodes have other parts than in this record.
@@ -64,7 +64,6 @@ impl Migrator {
     }
 
     async fn follow_replica(self: Arc<Self>, vm: VmId) {
-        let queue = self.jobs.queue(vm);
         let mut failures = 0;
         let mut before = None;
         loop {
@@ -72,14 +71,14 @@ impl Migrator {
                 Ok(record) => {
                     let replica = record.as_ref().and_then(|vm| vm.moves.replica.as_ref()).map(|of| (of.id, of.node));
                     if std::mem::replace(&mut before, replica) != replica {
-                        queue.state().replica_problem = None;
+                        self.jobs.set_replica_problem(vm, None);
                     }
                     (record.clone(), self.do_part(vm, record.as_ref()).await)
                 }
                 Err(error) => (None, Err(error)),
             };
             let problem = done.as_ref().err().map(|error| chain(error));
-            let last = std::mem::replace(&mut queue.state().replica_problem, problem.clone());
+            let last = self.jobs.set_replica_problem(vm, problem.clone());
             if let Some(error) = problem.filter(|problem| last.as_ref() != Some(problem)) {
                 tracing::warn!(%vm, error, "the work on a replica has failed; trying again");
             }

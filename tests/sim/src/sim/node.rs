@@ -8,7 +8,7 @@ use waifud_consensus::{Config, Handle, SnapshotRule, Storage};
 use waifud_hypervisor::Accel;
 use waifud_model::node::Arch;
 use waifud_node::daemon::{NodeProposer, OverrideReplay, Overrides, ReplicaIntent};
-use waifud_vms::reconcile::{DomainDefaults, Reconciler, Services, Settings};
+use waifud_vms::reconcile::{DomainDefaults, Reconciler, Services, Settings, fake_jobs::FakeJobs};
 
 /// Small, so that a node that was away for some seconds needs a snapshot.
 const SNAPSHOTS: SnapshotRule = SnapshotRule { every: 20, keep: 5 };
@@ -50,7 +50,7 @@ impl Node {
         let intent = Arc::new(ReplicaIntent::new(host.id, handle.clone(), 1420, Arc::clone(&overrides)));
         let proposer = Arc::new(NodeProposer::new(host.id, handle.clone()));
         let services = Services {
-            jobs: Arc::new(waifud_vms::reconcile::NoDiskJobs),
+            jobs: FakeJobs::new(Arc::new(host.hypervisor.clone()), host.volumes.clone()),
             hypervisor: ports::hypervisor(Arc::new(host.hypervisor.clone()), planted),
             volumes: ports::volumes(host.volumes.clone(), planted),
             images: host.images.clone(),

@@ -187,14 +187,13 @@ impl Pools {
         Ok(())
     }
 
-    /// Shuts out all clients that may still write to a VM's shared disks. Its guest here must be off. Returns whether it has
-    /// such disks: the guest must then start paused, and run only after [`Self::register`].
-    pub async fn fence(&self, vm: &Vm) -> Result<bool> {
-        let pools = self.shared_of(vm).await?;
-        for (_, pool) in &pools {
+    /// Shuts out all clients that may still write to a VM's shared disks. Its guest here must be off. The next one must start
+    /// paused, and run only after [`Self::register`].
+    pub async fn fence(&self, vm: &Vm) -> Result<()> {
+        for (_, pool) in self.shared_of(vm).await? {
             pool.fence(vm.id).await?;
         }
-        Ok(!pools.is_empty())
+        Ok(())
     }
 
     /// Lets a later failover shut out the guest that has these disks open. After [`VolumeError::HeldElsewhere`], one has begun.

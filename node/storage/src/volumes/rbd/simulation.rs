@@ -199,7 +199,7 @@ impl Host {
         lock(&self.ceph).guests.iter_mut().filter(|one| one.host == self.number).for_each(|one| one.is_alive = false);
     }
 
-    /// The order of `Jobs::hold_shared` and of a start. Returns whether the guest runs.
+    /// The order of reconcile's claim and of a start. Returns whether the guest runs.
     async fn start(&self, pool: &RbdPool, vm: VmId, epoch: u32) -> Result<bool> {
         self.destroy_guest();
         pool.list().await?;

@@ -5,6 +5,7 @@
 //! ```text
 //!   desired: running   EnsureImage ─ EnsureRoot ─ EnsureDisk… ─ ReserveAddress ─ DefineDomain ─ Start ──► running
 //!                      running with differences: Adjust…, or they wait for the next start
+//!            on Ceph   … DefineDomain ─ Fence ─ Start (paused) ─ Resume (registers first)
 //!            reboot    what the next start needs ─ Shutdown ─ (grace) ─ ForceStop ─ as above
 //!            recreate  the same with a new root disk ─ ForceStop ─ SaveReplaced ─ as above ─ RemoveOldRoots
 //!            paused    as running, but started paused, or Suspend ────────────────────────────────────► paused
@@ -15,8 +16,10 @@
 //!
 //! A domain is redefined before every start, which undoes changes by other tools before they take effect.
 
+pub(super) mod claim;
 mod devices;
 mod differences;
+pub(super) mod ending;
 mod migration;
 mod obstacle;
 mod prepare;
@@ -72,6 +75,7 @@ pub struct Observed {
     /// Its disks outside the pools, which must not grow.
     pub user_disks: BTreeSet<PathBuf>,
     pub devices: SeenDevices,
+    pub is_on_ceph: bool,
 }
 
 impl Observed {
@@ -217,7 +221,21 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
         Desired::Stopped => keep_stopped(vm, seen, recent, &timeouts.with(vm)),
     };
     let plan = devices::restrict(plan, seen);
-    migration::restrict(obstacle::restrict(plan, seen, vm.power() == Desired::Stopped), vm, seen)
+    let plan = obstacle::restrict(plan, seen, vm.power() == Desired::Stopped);
+    fence(migration::restrict(plan, vm, seen), vm, seen)
+}
+
+/// On Ceph, all earlier guests are shut out first. The new one starts paused, and a resume registers it, so that the next
+/// failover can shut it out in turn. Ceph's locks would not do: their holder hands them over to any client that asks.
+fn fence(mut plan: Plan, vm: &Vm, seen: &Observed) -> Plan {
+    if seen.is_on_ceph && plan.starts_guest(seen) {
+        plan.steps.retain(|step| *step != Step::Start);
+        plan.steps.extend([Step::Fence, Step::Start]);
+        if vm.desired != Desired::Paused {
+            plan.steps.push(Step::Resume);
+        }
+    }
+    plan
 }
 
 /// True if the guest has to be stopped and started again, for a reboot or for a new root disk. A paused guest is rebooted only

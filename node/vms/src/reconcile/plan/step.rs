@@ -31,6 +31,8 @@ pub enum Step {
     RemoveOldRoots,
     ReserveAddress,
     DefineDomain,
+    /// Shut all clients out of its disks on Ceph.
+    Fence,
     /// Start the guest. If it is on, only record that it also satisfies this generation.
     Start,
     Adjust(Adjust),
@@ -183,7 +185,7 @@ impl fmt::Display for Step {
             Self::RemoveOldRoots => "removing the previous root disk",
             Self::ReserveAddress => "reserving the address",
             Self::DefineDomain => "defining the domain",
-            Self::Start => "starting the guest",
+            Self::Fence | Self::Start => "starting the guest",
             Self::Adjust(adjust) => return adjust.fmt(f),
             Self::Suspend => "pausing the guest",
             Self::Resume => "resuming the guest",

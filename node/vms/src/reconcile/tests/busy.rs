@@ -1,14 +1,12 @@
 //! Tests for a busy host: slow starts, many VMs and slow reads.
 
-use super::World;
-use crate::reconcile::{DiskAccess, DiskJobs, Obstacle};
-use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
-use waifud_hypervisor::{
-    DomainState, Hypervisor as _,
-    fake::{FakeHypervisor, HypervisorOp},
+use super::{
+    World,
+    interceptor::{Boundary, Fault, Interceptor},
 };
-use waifud_macros::async_trait;
+use std::time::Duration;
+use tokio::time::Instant;
+use waifud_hypervisor::{DomainState, Hypervisor as _, fake::HypervisorOp};
 use waifud_model::{
     hardware::DataDisk,
     ids::{Generation, VmId},
@@ -82,50 +80,18 @@ async fn slow_read_does_not_delay_the_next_change() {
     assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
 }
 
-/// The disks cannot be examined once a pass has marked the guest with the second generation.
-#[derive(Debug)]
-struct FailsBetweenPasses(Arc<FakeHypervisor>);
-
-#[async_trait]
-impl DiskJobs for FailsBetweenPasses {
-    async fn access(&self, id: VmId, _: Option<&crate::reconcile::DesiredVm>) -> DiskAccess {
-        let started = self.0.find(id).await.unwrap().and_then(|domain| domain.started);
-        let obstacle = (started == Some(Generation(2))).then(|| Obstacle::Unavailable("no answer".to_owned()));
-        DiskAccess { obstacle, ..DiskAccess::default() }
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn half_done_change_is_not_shown_as_done() {
-    let mut world = World::start();
-    world.stop().await;
-    world.jobs = Arc::new(FailsBetweenPasses(world.hypervisor.clone()));
-    world.begin();
+    let interceptor = Interceptor::new();
+    let world = World::start_intercepted(&interceptor);
     let vm = world.add(1);
     world.seen(vm, VmState::Running, 1).await;
     let disk = DataDisk { name: "data".parse().unwrap(), slot: 0, size: ByteSize::mib(1), born: Generation(2) };
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    // The disks cannot be examined once a pass has marked the guest with the second generation.
+    interceptor.arm(Some(((Boundary { call: "look at the claims", done: false }, 1), Fault::Error)));
     world.change(vm, |vm| vm.spec.hardware.disks.push(disk));
     world.until("the hold", || world.reconciler().status(vm).is_some_and(|status| status.hold.is_some())).await;
+    assert_eq!(world.hypervisor.find(vm).await.unwrap().unwrap().started, Some(Generation(2)));
     assert_eq!(world.observation(vm).unwrap().generation, Generation(1));
-}
-
-#[tokio::test(start_paused = true)]
-async fn burst_delays_only_its_stopped_vms_and_not_for_long() {
-    let world = World::start();
-    let stopped = |number| world.add_with(number, |vm| vm.desired = Desired::Stopped);
-    world.seen(stopped(1), VmState::Stopped, 1).await;
-    let [first, started, mut last, ..] = [2, 3, 4, 5, 6].map(stopped);
-    for number in 10..40 {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        last = stopped(number);
-        match number {
-            12 => world.set_power(started, Desired::Running),
-            14 => assert_eq!([first, started].map(|vm| world.hypervisor.state(vm).is_some()), [false, true]),
-            _ => {}
-        }
-    }
-    assert!(world.hypervisor.state(first).is_some());
-    world.seen(last, VmState::Stopped, 1).await;
-    // No later change ends this one.
-    world.seen([50, 51, 52, 53].map(stopped)[0], VmState::Stopped, 1).await;
 }

@@ -10,18 +10,18 @@ use super::{
     World,
     interceptor::{Boundary, Fault, Interceptor, Place},
 };
-use crate::reconcile::{Step, VmLocation, samples};
+use crate::reconcile::{Ending, Hold, MoveOutcome, Owner, Step, VmLocation, samples};
 use expect_test::expect;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use waifud_hypervisor::{DomainState, PauseReason};
 use waifud_model::{
     hardware::DataDisk,
-    ids::{Generation, VmId},
+    ids::{Generation, TaskId, VmId},
     observed::VmState,
     size::ByteSize,
     vm::{Desired, ImageRef, Phase},
 };
-use waifud_storage::volumes::Disks;
+use waifud_storage::volumes::{Disks, ImageOwnership};
 
 /// How long a fault lasts: long enough for every deadline to pass.
 const LASTS: Duration = Duration::from_secs(150);
@@ -47,6 +47,25 @@ const MADE: Scenario = Scenario { name: "", made: true, act: |_, _| (), ends: No
 
 fn disk(name: &str, slot: u8) -> DataDisk {
     DataDisk { name: name.parse().unwrap(), slot, size: ByteSize::gib(1), born: Generation::FIRST }
+}
+
+/// The guest is paused, as in the last step of a live move.
+fn end_move(world: &World, vm: VmId, is_incoming: bool, outcome: MoveOutcome) {
+    let record = world.record(vm).unwrap();
+    let ip = record.ip;
+    let here = (is_incoming == (outcome == MoveOutcome::Switched)).then_some(record);
+    if here.is_none() {
+        leave(world, vm);
+    }
+    world
+        .jobs
+        .with(vm, |vm| vm.ending = Some(Ending::Move { id: TaskId::from_random(1), is_incoming, ip, outcome, here }));
+    world.hypervisor.pause(vm, PauseReason::Busy);
+}
+
+fn leave(world: &World, vm: VmId) {
+    world.set_location(vm, VmLocation::Elsewhere);
+    world.forget(vm);
 }
 
 fn scenarios() -> Vec<Scenario> {
@@ -155,6 +174,46 @@ fn scenarios() -> Vec<Scenario> {
             ends: Some((Stopped, 2)),
             ..MADE
         },
+        Scenario {
+            name: "fails over to here, where its old guest still runs",
+            act: |world, vm| {
+                world.jobs.with(vm, |vm| {
+                    vm.claims.owner = Owner::Unconfirmed { is_on: true, is_asked_for: false, has_majority: true };
+                    vm.claims.images = Some(ImageOwnership::Takeable);
+                    vm.has_old_writer = true;
+                });
+                world.change(vm, |vm| vm.moves.epoch = 2);
+            },
+            ends: Some((Running, 2)),
+            ..MADE
+        },
+        Scenario {
+            name: "fails over to another node",
+            act: |world, vm| {
+                world.jobs.with(vm, |jobs| jobs.ending = world.record(vm).map(Ending::Replaced));
+                leave(world, vm);
+            },
+            left: (&[], &[]),
+            ..MADE
+        },
+        Scenario {
+            name: "arrives",
+            act: |world, vm| end_move(world, vm, true, MoveOutcome::Switched),
+            ends: Some((Running, 1)),
+            ..MADE
+        },
+        Scenario {
+            name: "stays",
+            act: |world, vm| end_move(world, vm, false, MoveOutcome::Undone),
+            ends: Some((Running, 1)),
+            ..MADE
+        },
+        Scenario {
+            name: "leaves",
+            act: |world, vm| end_move(world, vm, false, MoveOutcome::Switched),
+            left: (&[], &[]),
+            ..MADE
+        },
         Scenario { name: "dies", act: |world, vm| world.hypervisor.crash(vm), ends: Some((Running, 1)), ..MADE },
     ]
 }
@@ -203,7 +262,10 @@ impl<'a> Run<'a> {
         let vm = self.vm;
         let Disks { roots, data } = world.disks(vm).await;
         let names: Vec<_> = data.into_keys().map(|disk| disk.name.to_string()).collect();
-        if !roots.keys().eq(self.scenario.left.0) || names != self.scenario.left.1 {
+        if world.jobs.with(vm, |vm| vm.ending.is_some())
+            || !roots.keys().eq(self.scenario.left.0)
+            || names != self.scenario.left.1
+        {
             return false;
         }
         let Some((state, generation)) = self.scenario.ends else {
@@ -237,12 +299,18 @@ impl<'a> Run<'a> {
             return self.world.record(self.vm).is_none();
         };
         let waits = status.doing == Some(Step::EnsureImage) || status.doing == Some(Step::EnsureCd);
-        waits || status.failure.is_some_and(|failure| !failure.error.is_empty() && failure.next_try >= failure.since)
+        waits
+            || matches!(status.hold, Some(Hold::Storage(_)))
+            || status.failure.is_some_and(|failure| !failure.error.is_empty() && failure.next_try >= failure.since)
     }
 
     /// Asserts that nothing was destroyed that no user asked to destroy.
     async fn check(&self, context: &str) {
         assert_eq!(self.world.hypervisor.state(self.foreign), Some(DomainState::Running), "{context}");
+        self.world.jobs.with(self.vm, |vm| {
+            assert_eq!(vm.violation, None, "{context}");
+            assert_eq!(vm.is_registered, vm.claims.images.is_some(), "{context}");
+        });
         let touched = self.world.hypervisor.take_changes().into_iter().filter(|(_, vm)| *vm == self.foreign).count();
         assert_eq!(touched, 0, "{context}: a foreign domain was touched");
         let destroys = |boundary: &Boundary| {
@@ -315,6 +383,7 @@ async fn every_fault_at_every_step_of_every_operation() {
             "adjust",
             "ask the agent of",
             "define",
+            "fence",
             "fetch an image",
             "find",
             "find a disk",
@@ -325,9 +394,12 @@ async fn every_fault_at_every_step_of_every_operation() {
             "list disks",
             "list missing disks",
             "list reservations",
+            "look at the claims",
+            "look for an ending",
             "make a disk",
             "make a root disk",
             "move all disks aside",
+            "register",
             "release an address",
             "remove a disk",
             "remove old root disks",
@@ -337,6 +409,8 @@ async fn every_fault_at_every_step_of_every_operation() {
             "shut down",
             "start",
             "suspend",
+            "take a step of a claim",
+            "take a step of an ending",
             "take disks back",
             "undefine",
         }

@@ -1,6 +1,10 @@
 //! Wrappers that record every call that reconcile makes to its services, and can inject a fault before or after one. The calls are
 //! found by running a scenario, so new steps are covered automatically.
 
+use crate::{
+    jobs::queue::Queue,
+    reconcile::{ClaimStep, Claims, DesiredVm, DiskJobError, DiskJobs, EndStep, Ending},
+};
 use std::{
     future::{Future, pending},
     io,
@@ -17,7 +21,7 @@ use waifud_hypervisor::{
 use waifud_macros::async_trait;
 use waifud_model::{
     digest::Blake3,
-    ids::{Generation, VmId},
+    ids::{Generation, TaskId, VmId},
     size::ByteSize,
     template::{ImageFormat, TemplateVersion},
     vm::{Mac, Vm},
@@ -167,6 +171,10 @@ impl Interceptor {
     }
 
     pub(super) fn hypervisor(self: &Arc<Self>, real: Arc<dyn Hypervisor>) -> Arc<dyn Hypervisor> {
+        Arc::new(Intercepted { real, interceptor: Arc::clone(self) })
+    }
+
+    pub(super) fn jobs(self: &Arc<Self>, real: Arc<dyn DiskJobs>) -> Arc<dyn DiskJobs> {
         Arc::new(Intercepted { real, interceptor: Arc::clone(self) })
     }
 
@@ -421,5 +429,78 @@ impl GuestNetwork for Intercepted<dyn GuestNetwork> {
 
     fn attachment(&self) -> Attachment {
         self.real.attachment()
+    }
+}
+
+impl Intercepted<dyn DiskJobs> {
+    async fn of<T>(
+        &self,
+        doing: &'static str,
+        work: impl Future<Output = Result<T, DiskJobError>>,
+    ) -> Result<T, DiskJobError> {
+        self.interceptor.call(doing, Some(HUNG), |fault| format!("injected: {fault:?}").into(), work).await
+    }
+}
+
+#[async_trait]
+impl DiskJobs for Intercepted<dyn DiskJobs> {
+    fn queue(&self, vm: VmId) -> Arc<Queue> {
+        self.real.queue(vm)
+    }
+
+    fn follow_record(&self, id: VmId, vm: Option<&Vm>) {
+        self.real.follow_record(id, vm);
+    }
+
+    async fn changed(&self) -> VmId {
+        self.real.changed().await
+    }
+
+    fn report(&self, vm: VmId, message: String) {
+        self.real.report(vm, message);
+    }
+
+    async fn ending(&self, vm: VmId, is_assigned: bool) -> Result<Option<Ending>, DiskJobError> {
+        self.of("look for an ending", self.real.ending(vm, is_assigned)).await
+    }
+
+    async fn claims(&self, desired: &DesiredVm) -> Result<Claims, DiskJobError> {
+        self.of("look at the claims", self.real.claims(desired)).await
+    }
+
+    async fn full_pool(&self, vm: &Vm) -> Result<Option<String>, DiskJobError> {
+        self.real.full_pool(vm).await
+    }
+
+    async fn end(&self, vm: VmId, ending: &Ending, step: EndStep) -> Result<(), DiskJobError> {
+        self.of("take a step of an ending", self.real.end(vm, ending, step)).await
+    }
+
+    async fn claim(&self, vm: &Vm, step: ClaimStep) -> Result<(), DiskJobError> {
+        self.of("take a step of a claim", self.real.claim(vm, step)).await
+    }
+
+    async fn send_vm(&self, vm: VmId, id: TaskId) -> Result<(), DiskJobError> {
+        self.real.send_vm(vm, id).await
+    }
+
+    async fn save_replaced(&self, vm: &Vm) -> Result<(), DiskJobError> {
+        self.real.save_replaced(vm).await
+    }
+
+    async fn install_variables(&self, vm: &Vm) -> Result<(), DiskJobError> {
+        self.real.install_variables(vm).await
+    }
+
+    async fn fence(&self, vm: &Vm) -> Result<(), DiskJobError> {
+        self.of("fence", self.real.fence(vm)).await
+    }
+
+    async fn register(&self, vm: VmId) -> Result<(), DiskJobError> {
+        self.of("register", self.real.register(vm)).await
+    }
+
+    async fn hand_over(&self, vm: &Vm) -> Result<(), DiskJobError> {
+        self.real.hand_over(vm).await
     }
 }

@@ -14,7 +14,9 @@ use super::{
     cluster::Ports,
     interceptor::{self, Interceptor, Place},
 };
-use crate::reconcile::{Backoff, DomainDefaults, Reconciler, Services, Settings, VmStatus, samples};
+use crate::reconcile::{
+    Backoff, DomainDefaults, Reconciler, Services, Settings, VmStatus, fake_jobs::FakeJobs, samples,
+};
 use environment::{Environment, OneImage};
 use std::{
     collections::BTreeMap,
@@ -187,10 +189,12 @@ impl<'a> Run<'a> {
     fn begin(&mut self) {
         let interceptor = &self.interceptor;
         let environment = self.environment;
+        let hypervisor = Arc::new(environment.hypervisor());
+        let volumes = Arc::new(environment.open_volumes());
         let services = Services {
-            jobs: Arc::new(crate::reconcile::NoDiskJobs),
-            hypervisor: interceptor.hypervisor(Arc::new(environment.hypervisor())),
-            volumes: interceptor.volumes(Arc::new(environment.open_volumes())),
+            jobs: FakeJobs::new(hypervisor.clone(), volumes.clone()),
+            hypervisor: interceptor.hypervisor(hypervisor),
+            volumes: interceptor.volumes(volumes),
             images: interceptor.images(Arc::new(OneImage(environment.image.clone()))),
             network: interceptor.network(Arc::new(environment.network())),
             intent: self.ports.clone(),

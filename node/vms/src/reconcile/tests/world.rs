@@ -1,7 +1,7 @@
 //! A node with fake services, in a simulated [cluster](super::cluster) of its own.
 
 use super::{cluster::Ports, interceptor::Interceptor};
-use crate::reconcile::{DiskJobs, DomainDefaults, NoDiskJobs, Reconciler, Services, Settings, VmLocation, samples};
+use crate::reconcile::{DomainDefaults, Reconciler, Services, Settings, VmLocation, fake_jobs::FakeJobs, samples};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use waifud_hypervisor::{
     Accel, Hypervisor as _, Live,
@@ -26,8 +26,7 @@ pub(super) struct World {
     pub(super) volumes: Arc<FakeVolumes>,
     pub(super) images: Arc<FakeImages>,
     pub(super) network: Arc<FakeNetwork>,
-    /// For the next start.
-    pub(super) jobs: Arc<dyn DiskJobs>,
+    pub(super) jobs: Arc<FakeJobs>,
     ports: Arc<Ports>,
     reconciler: Option<Reconciler>,
     interceptor: Option<Arc<Interceptor>>,
@@ -44,12 +43,14 @@ impl World {
     }
 
     fn start_with(interceptor: Option<Arc<Interceptor>>) -> Self {
+        let hypervisor = Arc::new(FakeHypervisor::default());
+        let volumes = Arc::new(FakeVolumes::default());
         let mut world = Self {
-            hypervisor: Arc::default(),
-            volumes: Arc::default(),
+            jobs: FakeJobs::new(hypervisor.clone(), volumes.clone()),
+            hypervisor,
+            volumes,
             images: Arc::default(),
             network: Arc::default(),
-            jobs: Arc::new(NoDiskJobs),
             ports: Ports::new(),
             reconciler: None,
             interceptor,
@@ -63,8 +64,9 @@ impl World {
     /// Starts waifud, or starts it again.
     pub(super) fn begin(&mut self) {
         let interceptor = self.interceptor.as_ref();
+        self.jobs.wake_endings();
         let services = Services {
-            jobs: Arc::clone(&self.jobs),
+            jobs: interceptor.map_or(self.jobs.clone() as _, |interceptor| interceptor.jobs(self.jobs.clone())),
             hypervisor: interceptor
                 .map_or(self.hypervisor.clone() as _, |interceptor| interceptor.hypervisor(self.hypervisor.clone())),
             volumes: interceptor
