@@ -141,14 +141,6 @@ fn directory(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The value in a JSON file, if that exists. If it is damaged, the error has its path and the `remedy`.
-pub fn read_json<T: serde::de::DeserializeOwned>(path: &Path, remedy: &str) -> io::Result<Option<T>> {
-    let damaged = |error| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged ({error}); {remedy}", path.display()))
-    };
-    read(path)?.map(|text| serde_json::from_slice(&text).map_err(damaged)).transpose()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

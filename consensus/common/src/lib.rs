@@ -10,4 +10,5 @@ pub mod nearest;
 pub mod opaque;
 pub mod rate;
 pub mod shell;
+pub mod side_file;
 pub mod text;

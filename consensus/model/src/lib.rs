@@ -49,6 +49,7 @@ pub mod reject;
 pub mod replica;
 pub mod scope;
 pub mod settings;
+pub mod side_files;
 pub mod size;
 pub mod state;
 pub mod storage;

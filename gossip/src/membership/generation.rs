@@ -11,6 +11,7 @@ use std::{
     time::SystemTime,
 };
 use waifud_common::files;
+use waifud_model::side_files;
 
 /// Stores and returns the next generation.
 pub(super) async fn next(path: PathBuf) -> Result<u64, GossipError> {
@@ -20,13 +21,7 @@ pub(super) async fn next(path: PathBuf) -> Result<u64, GossipError> {
 }
 
 fn advance(path: &Path, now: SystemTime) -> io::Result<u64> {
-    let last = match files::read(path)? {
-        None => 0,
-        Some(text) => String::from_utf8_lossy(&text).trim().parse().unwrap_or_else(|_| {
-            tracing::warn!(path = %path.display(), "invalid gossip generation; deriving a new one from the clock");
-            0
-        }),
-    };
+    let last: u64 = side_files::GOSSIP_GENERATION.read_text(path)?.unwrap_or(0);
     let clock = now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let next = clock.max(last + 1);
     files::replace(path, format!("{next}\n").as_bytes())?;

@@ -3,15 +3,15 @@
 //! The cluster's level rises automatically after all nodes have run such a build for a while. Until then an upgrade can be undone.
 
 use crate::host::{clock, layout::ClusterDir};
-use std::{fs, io};
+use std::io;
 use waifud_common::files;
 use waifud_control::ports::KnownLevel;
-use waifud_model::level;
+use waifud_model::{level, side_files};
 
 /// Returns the time recorded when this node first ran a build of this level. Records it if this is the first time.
 pub(crate) fn known(cluster: &ClusterDir) -> io::Result<KnownLevel> {
     let path = cluster.level();
-    let noted = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
+    let noted = side_files::LEVEL.read_text(&path)?;
     if let Some(noted) = noted.filter(|noted: &KnownLevel| noted.level == level::NEWEST) {
         return Ok(noted);
     }

@@ -27,7 +27,7 @@ use waifud_gossip::{
     membership::{Gossip, Member, Members, NodeObservations},
     peers::{Acceptance, Peers},
 };
-use waifud_model::ids::NodeId;
+use waifud_model::{ids::NodeId, side_files};
 
 /// A node that has just started receives the others' gossip within this time. Until then they count as neither alive nor dead.
 const FIRST_WORD: Duration = Duration::from_secs(5);
@@ -44,8 +44,7 @@ pub(crate) enum MemberState {
 
 /// Reads the first table of a machine that has just joined.
 pub(crate) fn read_first_table(path: &Path) -> io::Result<PeerTable> {
-    let remedy = "delete it. If this node then finds no other one, remove it from the cluster and let it join again";
-    Ok(files::read_json(path, remedy)?.unwrap_or_default())
+    Ok(side_files::PEERS.read_json(path)?.unwrap_or_default())
 }
 
 /// Stores the first table for the first start, durably.

@@ -29,7 +29,7 @@ use crate::{
         recover, skew,
     },
     config::Config,
-    doctor::NodeDoctor,
+    doctor::{FilesProbe, NodeDoctor},
     facts::{self, Facts},
     host::{clock, layout::Layout, memory, systemd, threads::PeerThread, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
@@ -275,6 +275,7 @@ impl LocalNode {
             downloads: images,
             doctor: doctor.clone(),
         };
+        doctor.add_probe(Arc::new(FilesProbe(config.node.data_dir.clone())));
         let app = self.vms.app(config, ports);
         until_stop(Box::pin(waifud_control::feature_level::maintain(app.control.clone())));
         until_stop(Box::pin(waifud_control::moves::evacuation::maintain(app.control.clone())));

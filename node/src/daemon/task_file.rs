@@ -2,7 +2,8 @@
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use waifud_common::{clock::SystemClock, files};
-use waifud_tasks::{Next, Periodic, Record, Tasks};
+use waifud_model::side_files;
+use waifud_tasks::{Next, Periodic, Tasks};
 
 /// The shortest time between two writes.
 const PACE: Duration = Duration::from_millis(250);
@@ -17,10 +18,7 @@ pub(super) struct TaskFile {
 
 impl TaskFile {
     pub(super) fn open(path: PathBuf) -> Self {
-        let read = || -> io::Result<Vec<Record>> {
-            files::read(&path)?.map_or(Ok(Vec::new()), |bytes| Ok(serde_json::from_slice(&bytes)?))
-        };
-        let earlier = read().unwrap_or_else(|error| {
+        let earlier = side_files::TASKS.read_json(&path).map(Option::unwrap_or_default).unwrap_or_else(|error| {
             tracing::warn!(%error, path = %path.display(), "could not read the earlier tasks");
             Vec::new()
         });

@@ -4,6 +4,7 @@
 //! check that hangs is a finding of its own and does not delay the others. `judge.rs` turns what was seen into findings; it is pure.
 
 mod consensus_probe;
+mod damaged_files;
 mod devices;
 mod judge;
 mod probes;
@@ -38,9 +39,10 @@ use waifud_gossip::identity::Identity;
 use waifud_hypervisor::{Accel, Hypervisor, read_only_rules};
 use waifud_macros::async_trait;
 use waifud_metadata::cache::Cache;
-use waifud_model::{ids::NodeId, size::ByteSize};
+use waifud_model::{ids::NodeId, side_files, size::ByteSize};
 use waifud_net::{MESH, conflicting};
 
+pub(crate) use damaged_files::FilesProbe;
 pub(crate) use devices::DevicesProbe;
 
 /// Time limit of a check. Whatever works answers within milliseconds, and the user waits for the slowest check.
@@ -199,8 +201,8 @@ impl NodeDoctor {
 #[async_trait]
 impl Doctor for NodeDoctor {
     async fn acknowledged(&self) -> std::io::Result<Vec<(String, String)>> {
-        let read = files::if_exists(tokio::fs::read(Layout::new(&self.data_dir).cluster().acknowledged()).await)?;
-        Ok(read.map(|bytes| serde_json::from_slice(&bytes)).transpose()?.unwrap_or_default())
+        let file = Layout::new(&self.data_dir).cluster().acknowledged();
+        Ok(waifud_tasks::spawn_blocking(move || side_files::ACKNOWLEDGED.read_json(&file)).await??.unwrap_or_default())
     }
 
     async fn acknowledge(&self, warnings: Vec<(String, String)>) -> std::io::Result<()> {

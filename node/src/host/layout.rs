@@ -1,27 +1,14 @@
 //! The paths in a node's data directory.
 //!
-//! ```text
-//!   <data>/cluster/identity   key, certificate, CA certificate
-//!   <data>/cluster/raft       log.db, state.db, snapshots; raft.before-1 and so on: copies that `recover` and similar replaced
-//!   <data>/cluster/mesh.key   this node's private key for the mesh
-//!   <data>/cluster/overrides.json  power commands accepted without quorum, until they are committed
-//!   <data>/cluster/addresses  last known addresses of nodes that moved
-//!   <data>/cluster/level      since when this node runs a build of its feature level
-//!   <data>/cluster/peers      the first peers to contact, until the replicated state names them
-//!   <data>/cluster/members    the last known members, for `rejoin` when the replicated state is damaged
-//!   <data>/cluster/drill      an empty file, if the cluster was restored for a drill
-//!   <data>/cluster.new/       the same while a cluster is being created or joined; renamed in one step, so that a machine is
-//!                             either a member or not
-//!   <data>/id                 by which pools name this directory as their owner; it outlasts the membership
-//!   <data>/images  <data>/volumes  <data>/serial
-//!   <data>/volumes.made       which disks were created; outside of `volumes`, which may be a mount point
-//! ```
+//! [`side_files`] has the small files. `cluster.new` is the membership while a cluster is being created or joined. It is renamed
+//! to `cluster` in one step, so that a machine is either a member or not.
 
 use std::{
     io,
     path::{Path, PathBuf},
 };
 use waifud_common::files;
+use waifud_model::side_files;
 use waifud_storage::mounts::{self, NotMounted};
 
 #[derive(Debug, Clone)]
@@ -76,7 +63,7 @@ impl Layout {
     }
 
     pub(crate) fn id(&self) -> PathBuf {
-        self.data.join("id")
+        self.data.join(side_files::ID.name())
     }
 
     pub(crate) fn images(&self) -> PathBuf {
@@ -87,24 +74,20 @@ impl Layout {
         self.data.join("volumes")
     }
 
-    /// The notes on restores of backups that have not ended.
     pub(crate) fn restoring(&self) -> PathBuf {
-        self.data().join("restoring")
+        self.data().join(side_files::RESTORING.name())
     }
 
-    /// The last record of each VM that this node acted on.
     pub(crate) fn records(&self) -> PathBuf {
-        self.data().join("records")
+        self.data().join(side_files::RECORD.name())
     }
 
-    /// The notes on guests whose file systems may be frozen.
     pub(crate) fn frozen(&self) -> PathBuf {
-        self.data().join("frozen")
+        self.data().join(side_files::FROZEN.name())
     }
 
-    /// A file for each VM that is moving to this node or away.
     pub(crate) fn moves(&self) -> PathBuf {
-        self.data().join("migrations")
+        self.data().join(side_files::MOVE.name())
     }
 
     pub(crate) fn serial(&self) -> PathBuf {
@@ -131,29 +114,24 @@ impl ClusterDir {
         self.root.join("mesh.key")
     }
 
-    /// The running tasks, and those of the last day.
     pub(crate) fn tasks(&self) -> PathBuf {
-        self.root.join("tasks.json")
+        self.root.join(side_files::TASKS.name())
     }
 
-    /// What the node and its guests have used in the last week.
     pub(crate) fn usage(&self) -> PathBuf {
-        self.root.join("usage")
+        self.root.join(side_files::USAGE.name())
     }
 
-    /// The warnings of the node's checks that an administrator knows of.
     pub(crate) fn acknowledged(&self) -> PathBuf {
-        self.root.join("acknowledged.json")
+        self.root.join(side_files::ACKNOWLEDGED.name())
     }
 
-    /// The messages to people that are not sent yet.
     pub(crate) fn outbox(&self) -> PathBuf {
-        self.root.join("outbox.json")
+        self.root.join(side_files::OUTBOX.name())
     }
 
-    /// Since when this node runs a build of its newest feature level.
     pub(crate) fn level(&self) -> PathBuf {
-        self.root.join("level")
+        self.root.join(side_files::LEVEL.name())
     }
 
     pub(crate) fn raft(&self) -> PathBuf {
@@ -165,33 +143,28 @@ impl ClusterDir {
         self.root.join("raft.new")
     }
 
-    /// The first peers to contact.
     pub(crate) fn peers(&self) -> PathBuf {
-        self.root.join("peers")
+        self.root.join(side_files::PEERS.name())
     }
 
-    /// The last known members. The daemon only writes this file.
     pub(crate) fn members(&self) -> PathBuf {
-        self.root.join("members")
+        self.root.join(side_files::MEMBERS.name())
     }
 
-    /// See [`Layout::drill`].
     pub(crate) fn drill(&self) -> PathBuf {
-        self.root.join("drill")
+        self.root.join(side_files::DRILL.name())
     }
 
-    /// The last known addresses of nodes that moved.
     pub(crate) fn addresses(&self) -> PathBuf {
-        self.root.join("addresses")
+        self.root.join(side_files::ADDRESSES.name())
     }
 
-    /// Power commands for this node's VMs that were accepted without quorum.
     pub(crate) fn overrides(&self) -> PathBuf {
-        self.root.join("overrides.json")
+        self.root.join(side_files::OVERRIDES.name())
     }
 
     pub(crate) fn gossip_generation(&self) -> PathBuf {
-        self.root.join("gossip-generation")
+        self.root.join(side_files::GOSSIP_GENERATION.name())
     }
 }
 

@@ -13,9 +13,8 @@ use std::{
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard},
 };
-use waifud_common::files;
-use waifud_common::mutex::lock;
-use waifud_model::ids::NodeId;
+use waifud_common::{files, mutex::lock};
+use waifud_model::{ids::NodeId, side_files};
 
 /// Most addresses for one member: two networks with two address families each.
 const MAX_ADDRESSES: usize = 4;
@@ -39,9 +38,9 @@ impl AddressBook {
     /// Loads the book from `file` and saves it there from now on. Lines that cannot be parsed are skipped, because
     /// they are only hints.
     pub(in crate::peers) fn keep_in(&self, file: PathBuf) -> io::Result<()> {
-        let text = files::read(&file)?.unwrap_or_default();
+        let text: String = side_files::ADDRESSES.read_text(&file)?.unwrap_or_default();
         let mut book = self.lock();
-        for line in String::from_utf8_lossy(&text).lines() {
+        for line in text.lines() {
             let mut words = line.split_whitespace();
             let Some(node) = words.next().and_then(|word| word.parse().ok()) else { continue };
             book.addresses.insert(node, words.filter_map(|word| word.parse().ok()).take(MAX_ADDRESSES).collect());

@@ -4,7 +4,7 @@ use super::RunError;
 use crate::host::layout::Layout;
 use waifud_common::files;
 use waifud_gossip::identity::Identity;
-use waifud_model::{digest::Blake3, name::NodeName};
+use waifud_model::{digest::Blake3, name::NodeName, side_files};
 use waifud_storage::owner::Owner;
 
 const DIGITS: usize = 16;
@@ -14,8 +14,7 @@ const DIGITS: usize = 16;
 pub(super) fn of(layout: &Layout, name: &NodeName, identity: &Identity) -> Result<Owner, RunError> {
     let path = layout.id();
     let unusable = |source| RunError::Read { path: path.clone(), source };
-    let stored = files::read(&path).map_err(unusable)?.unwrap_or_default();
-    let mut id = String::from_utf8_lossy(&stored).trim().to_owned();
+    let mut id: String = side_files::ID.read_text(&path).map_err(unusable)?.unwrap_or_default();
     if id.len() != DIGITS || !id.chars().all(|c| c.is_ascii_hexdigit()) {
         id = Blake3::of(identity.fingerprint().to_string().as_bytes()).to_string();
         id.truncate(DIGITS);

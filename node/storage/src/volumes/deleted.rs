@@ -21,7 +21,7 @@ use waifud_common::{
     files,
     mutex::lock,
 };
-use waifud_model::{ids::VmId, time::Timestamp, vm::Vm};
+use waifud_model::{ids::VmId, side_files, time::Timestamp, vm::Vm};
 
 /// The directory in a pool for deleted VMs.
 pub(super) const DELETED: &str = "deleted";
@@ -89,9 +89,7 @@ impl Deleted {
             return Ok(None);
         }
         let path = self.dir(vm).join(RECORD);
-        let remedy = "delete it; its VM cannot be undeleted then. Files that you move from deleted/ID to the top of their pool \
-                      are listed as unclaimed, for waifuctl disk to-vm";
-        files::read_json(&path, remedy).map_err(at("read", &self.0))
+        side_files::DELETED_VM.read_json(&path).map_err(at("read", &self.0))
     }
 
     /// Restarts the retention time of a deleted VM, and returns the VM.
@@ -114,7 +112,7 @@ impl Deleted {
     /// How many seconds this node has run since something first had to be kept for a time. Retention is counted in them, so
     /// that a clock that jumps deletes nothing.
     pub fn run_time(&self) -> u64 {
-        fs::read_to_string(self.0.join(RUN_TIME)).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+        side_files::RUN_TIME.read_text(&self.0.join(RUN_TIME)).ok().flatten().unwrap_or(0)
     }
 
     /// Makes sure that the run time is counted from now on, and returns it.

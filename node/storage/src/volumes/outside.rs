@@ -24,11 +24,12 @@ use std::{
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
-use waifud_common::files;
+use waifud_common::{files, side_file::write_json};
 use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     import::UserDisk,
+    side_files,
     size::ByteSize,
     template::ImageFormat,
     time::Timestamp,
@@ -54,9 +55,7 @@ impl Outside {
 
     pub(super) fn add(&self, area: Area, name: &str, disk: &UserDisk) -> Result<()> {
         let dir = self.dir(area);
-        let text = serde_json::to_vec_pretty(disk).map_err(io::Error::from);
-        let write = |text: Vec<u8>| files::private_dir(&dir).and_then(|()| files::replace(&dir.join(name), &text));
-        text.and_then(write).map_err(at("write", &dir))
+        write_json(&dir, name, disk).map_err(at("write", &dir))
     }
 
     /// The notes of one VM, or of all.
@@ -68,9 +67,7 @@ impl Outside {
                     continue;
                 };
                 let path = dir.join(name);
-                let remedy =
-                    "put it back from a copy; or delete it and its VM, whose files stay, and import those again";
-                let disk = files::read_json(&path, remedy).map_err(at("read", dir))?;
+                let disk = side_files::OUTSIDE_DISK.read_json(&path).map_err(at("read", dir))?;
                 found.extend(disk.map(|disk| (vm, which, disk)));
             }
             Ok(found)

@@ -16,7 +16,7 @@
 //! ```
 
 use super::{
-    DomainNote, VolumeError, Which,
+    DomainNote, Which,
     error::at,
     work::{Result, crash_point, names_in, unlink},
 };
@@ -30,6 +30,7 @@ use waifud_common::files;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     name::PoolName,
+    side_files,
 };
 
 const KEPT: &str = ".kept";
@@ -183,11 +184,7 @@ impl Records {
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
-        let parsed = self.read(name)?.map(|text| serde_json::from_slice(&text)).transpose();
-        parsed.map_err(|error| VolumeError::Unusable {
-            path: self.0.join(name),
-            why: format!("it is damaged ({error}); delete it"),
-        })
+        side_files::POOL_CLAIM.read_json(&self.0.join(name)).map_err(at("read", &self.0))
     }
 
     pub(super) fn set_json(&self, name: &str, content: &impl Serialize) -> Result<()> {

@@ -28,6 +28,7 @@ use waifud_consensus::{
 };
 use waifud_model::{
     ids::{ClusterId, NodeId, VmId},
+    side_files,
     storage::{Ahead, Lead},
     time::Timestamp,
     vm::{Phase, Vm},
@@ -69,8 +70,8 @@ impl Notes {
         for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|end| end == "json") {
-                match fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<Note>(&text)?)) {
-                    Ok(note) => drop(all.insert(note.vm.id, Arc::new(note))),
+                match side_files::RECORD.read_json::<Note>(&path) {
+                    Ok(note) => all.extend(note.map(|note| (note.vm.id, Arc::new(note)))),
                     Err(error) => tracing::error!(path = %path.display(), %error, "could not read the note of a VM"),
                 }
             }

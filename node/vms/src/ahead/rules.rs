@@ -1,10 +1,11 @@
 //! Notes the retention rules that this node has had recorded, because an older state forgets them.
 
 use super::Notes;
-use std::{io, path::PathBuf};
+use std::path::PathBuf;
 use waifud_common::files;
 use waifud_model::{
     ids::VmId,
+    side_files,
     storage::{Retention, Series},
 };
 
@@ -12,8 +13,7 @@ impl Notes {
     /// The rule that this node had recorded last. An unreadable note is logged and left out.
     pub async fn rule(&self, series: &Series) -> Option<Retention> {
         let path = self.rule_path(series);
-        let read =
-            move || -> io::Result<_> { Ok(files::read(&path)?.map(|text| serde_json::from_slice(&text)).transpose()?) };
+        let read = move || side_files::RULE.read_json(&path);
         let noted = waifud_tasks::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into()));
         noted
             .inspect_err(|error| tracing::error!(?series, %error, "could not read the note of a retention rule"))

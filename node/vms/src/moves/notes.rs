@@ -11,10 +11,11 @@ use std::{
     path::PathBuf,
     sync::Mutex,
 };
-use waifud_common::{files, mutex::lock};
+use waifud_common::{files, mutex::lock, side_file::write_json};
 use waifud_model::{
     ids::{TaskId, VmId},
     name::{PoolName, VmName},
+    side_files,
     size::ByteSize,
     storage::DiskSet,
 };
@@ -58,12 +59,7 @@ impl MoveNotes {
         for entry in files::if_exists(fs::read_dir(&dir))?.into_iter().flatten() {
             let path = entry?.path();
             if let Some(vm) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json")?.parse().ok()) {
-                // Without it, this node could resume a guest that also runs on the other one.
-                let remedy = format!(
-                    "it is about a move of VM {vm}. Cancel that through another node (waifuctl migrate {vm} --cancel). If \
-                     waifuctl show names another node than this one, end any guest here (virsh destroy {vm}). Then delete the file"
-                );
-                all.extend(files::read_json(&path, &remedy)?.map(|note| (vm, note)));
+                all.extend(side_files::MOVE.read_json(&path)?.map(|note| (vm, note)));
             }
         }
         Ok(Self { dir, all: Mutex::new(all), given_up: Mutex::default() })
@@ -86,10 +82,8 @@ impl MoveNotes {
     }
 
     pub(crate) async fn set(&self, vm: VmId, note: MoveNote) -> Result<()> {
-        let dir = self.dir.clone();
-        let text = serde_json::to_vec_pretty(&note);
-        on_file(self.path(vm), move |path| files::private_dir(&dir).and_then(|()| files::replace(path, &text?)))
-            .await?;
+        let stored = note.clone();
+        on_file(self.dir.clone(), move |dir| write_json(dir, &format!("{vm}.json"), &stored)).await?;
         lock(&self.all).insert(vm, note);
         Ok(())
     }

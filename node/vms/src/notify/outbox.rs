@@ -17,7 +17,7 @@ use waifud_common::{
 use waifud_consensus::Handle;
 use waifud_control::ports::{Notice, Notifier};
 use waifud_macros::async_trait;
-use waifud_model::{alert::AlertChange, backup::Notify, time::Timestamp};
+use waifud_model::{alert::AlertChange, backup::Notify, side_files, time::Timestamp};
 use waifud_tasks::{Next, Periodic};
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
@@ -49,8 +49,7 @@ struct Letter {
 
 impl Outbox {
     pub fn open(file: PathBuf) -> Self {
-        let read = std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let content = files::if_exists(read).unwrap_or_else(|error| {
+        let content = side_files::OUTBOX.read_json(&file).unwrap_or_else(|error| {
             tracing::warn!(%error, file = %file.display(), "could not read the messages that were not sent");
             None
         });

@@ -24,6 +24,7 @@ use waifud_consensus::Storage;
 use waifud_control::ports::PowerError;
 use waifud_model::{
     ids::{Generation, VmId},
+    side_files,
     time::Timestamp,
     vm::{Desired, Vm},
 };
@@ -88,8 +89,7 @@ impl Overrides {
     /// Reads the overrides in `path`; `storage` says how to write them. A file that exists but cannot be read is an error:
     /// commands that users gave must not be lost silently.
     pub fn open(path: PathBuf, storage: Storage) -> Result<Arc<Self>, OverridesError> {
-        let remedy = "delete it, and repeat any start or stop that you gave this node while it had no quorum";
-        let kept = files::read_json(&path, remedy).map(Option::unwrap_or_default);
+        let kept = side_files::OVERRIDES.read_json(&path).map(Option::unwrap_or_default);
         let kept = kept.map_err(|source| OverridesError { path: path.clone(), source })?;
         let kept = Mutex::new(kept);
         let writing = tokio::sync::Mutex::default();

@@ -16,7 +16,7 @@ use waifud_api::usage::{NodeUsage, UsageHistory, UsageSample, UsageSpan};
 use waifud_common::{files, mutex::lock};
 use waifud_control::ports::GuestCounters;
 use waifud_hypervisor::Usage;
-use waifud_model::{ids::VmId, observed::VmUsage, time::Timestamp};
+use waifud_model::{ids::VmId, observed::VmUsage, side_files, time::Timestamp};
 
 #[derive(Debug, Clone)]
 pub struct History {
@@ -35,7 +35,7 @@ struct Kept {
 impl History {
     /// A file that cannot be read costs only the charts.
     pub fn open(file: PathBuf) -> Self {
-        let read = files::read(&file).and_then(|bytes| bytes.map(|bytes| parse(&bytes)).transpose());
+        let read = side_files::USAGE.read(&file, parse);
         let series = read.inspect_err(|error| tracing::warn!(%error, file = %file.display(), "the charts begin again"));
         let series = series.ok().flatten().unwrap_or_default();
         Self { file, kept: Arc::new(Mutex::new(Kept { series, ..Kept::default() })) }

@@ -14,19 +14,17 @@ use crate::volumes::{
     work::{Result, names_in, on_thread, unlink},
 };
 use serde::{Deserialize, Serialize};
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 use waifud_common::{
     clock::{Clock as _, SystemClock},
-    files,
     mutex::lock,
+    side_file::write_json,
 };
 use waifud_model::{
     digest::Blake3,
     ids::{TaskId, VmId},
     name::{PoolName, VmName},
+    side_files,
     storage::DiskSet,
     time::Timestamp,
     vm::Vm,
@@ -54,11 +52,11 @@ impl Departure {
 
 pub(super) fn departures_in(default_pool: &Path) -> Result<Vec<Departure>> {
     let dir = &default_pool.join(MOVED);
-    let remedy = "delete it. The old copy of a VM in moved/ID in the pools is then kept, but no longer listed; it may have \
-                  snapshots that exist nowhere else";
     let names = names_in(dir)?;
     let records = names.iter().filter(|name| name.strip_suffix(".json").is_some_and(|id| id.parse::<TaskId>().is_ok()));
-    records.filter_map(|name| files::read_json(&dir.join(name), remedy).map_err(at("read", dir)).transpose()).collect()
+    records
+        .filter_map(|name| side_files::OLD_COPY.read_json(&dir.join(name)).map_err(at("read", dir)).transpose())
+        .collect()
 }
 
 impl Pools {
@@ -118,12 +116,7 @@ impl Pools {
         self.admit(&PoolName::default(), vm).await?;
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         let record = Departure { id, vm, name, at: SystemClock.now(), run_time, has_snapshots };
-        let write = move |dir: &PathBuf| {
-            let write = |text: Vec<u8>| {
-                files::private_dir(dir).and_then(|()| files::replace(&dir.join(format!("{id}.json")), &text))
-            };
-            serde_json::to_vec_pretty(&record).map_err(io::Error::from).and_then(write).map_err(at("write", dir))
-        };
+        let write = move |dir: &PathBuf| write_json(dir, &format!("{id}.json"), &record).map_err(at("write", dir));
         on_thread(&self.dir.join(MOVED), write).await
     }
 

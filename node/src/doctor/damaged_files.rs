@@ -1,0 +1,64 @@
+//! Finds damaged [`side_files`], before the next start does.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::side_file::Damage;
+use waifud_control::ports::Probe;
+use waifud_macros::async_trait;
+use waifud_model::side_files;
+
+/// With the data directory.
+#[derive(Debug)]
+pub(crate) struct FilesProbe(pub(crate) PathBuf);
+
+#[async_trait]
+impl Probe for FilesProbe {
+    fn topic(&self) -> &'static str {
+        "files"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let data = self.0.clone();
+        let found = waifud_tasks::spawn_blocking(move || examine(&data)).await.map_err(io::Error::from).flatten();
+        let found = found.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, error.to_string())]);
+        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+    }
+}
+
+fn examine(data: &Path) -> io::Result<Vec<Finding>> {
+    let mut found = Vec::new();
+    for kind in side_files::ALL {
+        let (effect, remedy) = match kind.damage {
+            Damage::Harmless => continue,
+            Damage::Skipped(effect) => (effect, "put it back from a copy, or delete it"),
+            Damage::Fails { effect, remedy } => (effect, remedy),
+        };
+        for path in kind.find_damaged(data)? {
+            found.push(Finding::warning(Check::Other, format!("{} is damaged", path.display()), effect, remedy));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_of_files_in_the_manual_is_current() {
+        const HEAD: &str = "| file | holds | if it is damaged |\n|---|---|---|\n";
+        let (introduction, _) = include_str!("../../docs/files.md").split_once(HEAD).unwrap();
+        let mut page = format!("{introduction}{HEAD}");
+        for kind in side_files::ALL {
+            let effect = match kind.damage {
+                Damage::Harmless => "nothing changes",
+                Damage::Skipped(effect) | Damage::Fails { effect, .. } => effect,
+            };
+            page += &format!("| `{}` | {} | {effect} |\n", kind.path, kind.holds);
+        }
+        expect_test::expect_file!["../../docs/files.md"].assert_eq(&page);
+    }
+}
