@@ -40,7 +40,10 @@ async fn raise_if_due(control: &Control) -> Result<Next, ControlError> {
 /// Raises the level now, unless a relevant node does not support the next one.
 pub async fn run(control: &Control, author: &Author, dry_run: bool) -> Result<ClusterUpgrade, ControlError> {
     let (mut level, mut next, mut waits_for) = blocking_nodes(control, Duration::ZERO).await?;
-    while let Some(wanted) = next.filter(|_| waits_for.is_empty() && !dry_run) {
+    while let Some(wanted) = next
+        && waits_for.is_empty()
+        && !dry_run
+    {
         let key = RequestKey { key: format!("{} {wanted}", author.key.key), ..author.key.clone() };
         let author = Author { actor: Actor::Node(control.node), key, ..author.clone() };
         author.propose(&control.consensus, Command::RaiseFeatureLevel(wanted)).await?;

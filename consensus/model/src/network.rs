@@ -143,14 +143,5 @@ pub fn guest_addresses(subnet: Ipv4Net, last: Option<Ipv4Addr>) -> impl Iterator
     (from..end).chain(first..from.min(end)).map(Ipv4Addr::from_bits)
 }
 
-/// The next free guest address; none if all are taken.
-pub fn next_address(
-    subnet: Ipv4Net,
-    last: Option<Ipv4Addr>,
-    mut taken: impl FnMut(Ipv4Addr) -> bool,
-) -> Option<Ipv4Addr> {
-    guest_addresses(subnet, last).find(|ip| !taken(*ip))
-}
-
 #[cfg(test)]
 mod tests;

@@ -30,6 +30,8 @@ const TEMPLATE_HERE: i64 = 300;
 /// Memory runs out before CPUs do, because CPUs are over-committed four times.
 const MEMORY_WEIGHT: i64 = 2;
 
+/// The subnet outweighs the template, memory and CPUs together.
+const SUBNET_HERE: i64 = 5_000;
 /// One VM of the same group outweighs all other scores together, so that groups spread while they can.
 const GROUP_MEMBER: i64 = 10_000;
 
@@ -50,6 +52,8 @@ pub struct Request {
     pub machine: MachineType,
     /// Use only this node.
     pub pin: Option<NodeName>,
+    /// The node whose subnet has the VM's chosen address. Laptops and routers send to that node.
+    pub subnet_of: Option<NodeId>,
     /// The node must have all of these.
     pub node_labels: RequiredLabels,
     /// The node must offer all of these host bridges to VMs.
@@ -67,6 +71,7 @@ impl Request {
             cpu: spec.hardware.cpu_model.baseline(),
             machine: spec.hardware.machine,
             pin: None,
+            subnet_of: None,
             node_labels: spec.node_labels.clone(),
             bridges: spec.hardware.bridges.clone(),
         }
@@ -307,6 +312,7 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
     };
     let reason = match scored.get(1) {
         None if request.pin.is_some() => "the node that was asked for".to_owned(),
+        _ if score.subnet > 0 => "its subnet has the address".to_owned(),
         None if rejected.is_empty() => "the only node".to_owned(),
         None => format!("the only one of {} nodes that fits", candidates.len()),
         Some(_) if scored.iter().any(|(other, _)| other.group < score.group) => {
@@ -353,6 +359,7 @@ pub fn obstacles(request: &Request, candidate: &Candidate) -> Vec<NodeRejection>
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Score {
     group: i64,
+    subnet: i64,
     template: i64,
     memory: i64,
     cpus: i64,
@@ -360,7 +367,7 @@ struct Score {
 
 impl Score {
     fn sum(self) -> i64 {
-        self.group + self.template + self.memory + self.cpus
+        self.group + self.subnet + self.template + self.memory + self.cpus
     }
 
     /// The score with the largest lead over the next best node.
@@ -390,6 +397,7 @@ fn scores(request: &Request, fit: &[&Candidate]) -> Vec<Score> {
         let (memory, cpus) = left(c);
         Score {
             group: -GROUP_MEMBER.saturating_mul(i64::from(c.group_count)),
+            subnet: if request.subnet_of == Some(c.id) { SUBNET_HERE } else { 0 },
             template: if c.has_template { TEMPLATE_HERE } else { 0 },
             memory: MEMORY_WEIGHT * share(memory, most_memory),
             cpus: share(cpus, most_cpus),

@@ -160,7 +160,7 @@ impl<'a> View<'a> {
     }
 
     /// The guests' addresses with the owner of each VM, sorted by address.
-    pub fn addresses(&self) -> Result<Vec<(Ipv4Addr, NodeId)>, ReadError> {
+    fn addresses(&self) -> Result<Vec<(Ipv4Addr, NodeId)>, ReadError> {
         self.many("SELECT ip, node FROM vms ORDER BY ip", [], |row| {
             let mut cells = Cells::of("vms", row);
             Ok((Ipv4Addr::from_bits(cells.plain()?), cells.id("node", NodeId::new)?))

@@ -333,7 +333,10 @@ impl Hypervisor for FakeHypervisor {
         let volumes = lock(&self.world).volumes.clone();
         let files = lock(&self.world).files.clone();
         self.with(vm, |guest| {
-            if let Some(files) = files.filter(|_| guest.state.is_active() && !guest.refuses_live_changes) {
+            if let Some(files) = files
+                && guest.state.is_active()
+                && !guest.refuses_live_changes
+            {
                 guest.with_disks(vm, |open| open.adjust(&files, adjustment))?;
             }
             guest.adjust(vm, adjustment, volumes.as_deref())?;

@@ -218,7 +218,7 @@ fn template<'a>(
         },
         x86: spec.arch == Arch::X86_64,
         uefi,
-        loader: spec.inherited.loader.as_ref().filter(|_| uefi),
+        loader: if uefi { spec.inherited.loader.as_ref() } else { None },
         hyperv: (spec.inherited.hyperv || spec.extras.windows) && kind == DomainType::Kvm,
         boot: order.devices().map(boot_device).collect(),
         bridges_first: !spec.inherited.bridges.is_empty(),
@@ -230,7 +230,7 @@ fn template<'a>(
         scsi: scsi(spec),
         cards: spec.cards.iter().map(|card| CardXml::new(card, spec.card_model, card.vlans.is_none())).collect(),
         seed_target: SEED,
-        seed: seed.filter(|_| !spec.extras.has_answers),
+        seed: if !spec.extras.has_answers { seed } else { None },
         serial_log,
     })
 }
@@ -275,7 +275,7 @@ const NOT_ABSOLUTE: &str = "is not an absolute UTF-8 path";
 
 /// Paths must be absolute, because libvirt resolves relative ones against its own working directory.
 fn absolute(path: &Path) -> Option<&str> {
-    path.to_str().filter(|_| path.is_absolute())
+    if path.is_absolute() { path.to_str() } else { None }
 }
 
 #[cfg(test)]

@@ -68,7 +68,9 @@ fn dropping(listing: &str) -> Tables<'_> {
         }
         let Some(table) = table else { continue };
         let hook = ["input", "forward"].into_iter().find(|hook| line.contains(&format!(" hook {hook} ")));
-        if let Some(hook) = hook.filter(|_| line.contains("policy drop") || table.1 == FIREWALLD) {
+        if let Some(hook) = hook
+            && (line.contains("policy drop") || table.1 == FIREWALLD)
+        {
             tables.entry(table).or_default().push((chain, hook));
         }
     }

@@ -81,7 +81,7 @@ impl Turn<'_> {
             }
         }
         let decision = match place(request, &loaded) {
-            Ok(best) if placed.is_empty() => best,
+            Ok(best) if placed.is_empty() || request.subnet_of == Some(best.node) => best,
             Ok(best) => any_equal(best, request, &loaded, self.vm),
             Err(_) => place(request, candidates)?,
         };

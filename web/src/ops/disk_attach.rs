@@ -53,7 +53,7 @@ pub(crate) async fn run(
     if vm.node != app.node {
         let name = &vm.name;
         // A VM cannot move to a node that has a stray disk with its id.
-        let remedy = if file.contains(&vm.id.to_string()) {
+        let remedy = if found.vm_id == vm.id {
             format!("Attach it to a VM on {node}")
         } else {
             format!("First: waifuctl migrate {name} --to {node}")

@@ -199,20 +199,11 @@ async fn decide(
     }
     let need = Need { starts: request.start, planned, ..Need::default() };
     let (mut candidates, nodes) = candidates::all(app, &plan.spec, need).await?;
-    // Laptops and routers send to the node of an address's subnet.
-    let is_free_to_choose = request.node.is_none() && placement::group(&plan.spec).is_none();
-    let home = request
+    plan.placement.subnet_of = request
         .address
-        .filter(|_| is_free_to_choose)
-        .and_then(|address| nodes.iter().find(|node| node.subnet.contains(&address)));
-    let home = home.filter(|node| !app.observer.is_libvirt_down(node.id)).map(|node| node.name.clone());
-    let choose = |all: &[Candidate]| {
-        let at_home = home.clone().and_then(|node| {
-            turn.place(&placement::Request { pin: Some(node), ..plan.placement.clone() }, &plan.spec, all).ok()
-        });
-        let at_home = at_home.map(|decision| Decision { reason: "its subnet has the address".to_owned(), ..decision });
-        at_home.map_or_else(|| turn.place(&plan.placement, &plan.spec, all), Ok)
-    };
+        .and_then(|address| nodes.iter().find(|node| node.subnet.contains(&address)))
+        .map(|node| node.id);
+    let choose = |all: &[Candidate]| turn.place(&plan.placement, &plan.spec, all);
     let placed = place::on_answering_node(app, &mut candidates, choose).await;
     let decision = placed.map_err(ControlError::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {

@@ -119,7 +119,9 @@ pub async fn plan(
                     break;
                 }
             }
-            found.extend(live.into_iter().filter(|_| migration.mode == Mode::Live));
+            if migration.mode == Mode::Live {
+                found.extend(live);
+            }
             failed = MigrationPlan { to: None, reason: String::new(), ..plan };
         }
         obstacles.extend(
@@ -184,7 +186,8 @@ fn next_candidate(vm: &Vm, request: &Request, candidates: &mut Vec<Candidate>) -
     if let Some(at) = candidates.iter().position(|other| vm.has_replica_on(other.id) && is_as_good(other)) {
         return Some((candidates.remove(at), "it has the replica".to_owned()));
     }
-    let reason = best.map(|best| best.reason.replace("the only node", "the only other node"));
+    let is_only = matches!(&candidates[..], [only] if only.has_libvirt) && request.pin.is_none();
+    let reason = best.map(|best| if is_only { "the only other node".to_owned() } else { best.reason });
     Some((candidates.remove(at), reason.unwrap_or_default()))
 }
 

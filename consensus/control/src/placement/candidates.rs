@@ -11,6 +11,7 @@ use waifud_consensus::state::{ReadError, View, VmBrief};
 use waifud_model::{
     failover::is_on_ceph,
     ids::{NodeId, VmId},
+    labels::Label,
     level,
     name::{NodeName, PoolName},
     node::Node,
@@ -34,6 +35,8 @@ pub struct Need {
     /// The chosen node is asked for its room, because it may be able to free some.
     pub asks_for_room: bool,
     pub planned: Planned,
+    /// How many VMs of its group each node has, if the caller has read all VMs already.
+    pub members: Option<BTreeMap<NodeId, u32>>,
 }
 
 impl Need {
@@ -43,6 +46,7 @@ impl Need {
             replaces: Some(vm.id),
             asks_for_room: false,
             planned: planned.clone(),
+            members: None,
         }
     }
 }
@@ -89,7 +93,11 @@ fn read(
     let mut nodes = view.nodes()?;
     let reserved = view.reserved_by_node()?;
     let version = view.template_version(&spec.image.template, spec.image.version)?;
-    let members = members(view, spec, need.replaces)?;
+    let members = match (&need.members, group(spec)) {
+        (Some(known), _) => known.clone(),
+        (None, Some(group)) => members(&view.vms_brief()?, &group, need.replaces),
+        (None, None) => BTreeMap::new(),
+    };
     let observed = control.observed();
     let mut candidates = Vec::new();
     for node in &mut nodes {
@@ -125,15 +133,14 @@ fn read(
 }
 
 /// How many VMs of the group each node has.
-fn members(view: &View<'_>, spec: &VmSpec, except: Option<VmId>) -> Result<BTreeMap<NodeId, u32>, ReadError> {
+pub(super) fn members(all: &[VmBrief], group: &Label, except: Option<VmId>) -> BTreeMap<NodeId, u32> {
     let mut members = BTreeMap::new();
-    let Some(group) = group(spec) else { return Ok(members) };
-    for VmBrief { vm, .. } in view.vms_brief()? {
-        if vm.phase == Phase::Live && Some(vm.id) != except && is_in_group(&vm.spec.labels, &group) {
+    for VmBrief { vm, .. } in all {
+        if vm.phase == Phase::Live && Some(vm.id) != except && is_in_group(&vm.spec.labels, group) {
             *members.entry(vm.node).or_default() += 1;
         }
     }
-    Ok(members)
+    members
 }
 
 /// See [`Candidate::misfit`].

@@ -11,6 +11,7 @@ use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_consensus::state::VmBrief;
 use waifud_model::{
+    ids::NodeId,
     labels::Label,
     name::NodeName,
     node::Node,
@@ -32,8 +33,8 @@ pub async fn findings(control: &Control, here: &Node, scope: &Scope) -> Vec<Find
 
 async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, ControlError> {
     let all = control.consensus.read(|view| view.vms_brief()).await?;
-    let vms = all.into_iter().map(|VmBrief { vm, .. }| vm);
-    let vms: Vec<Vm> = vms.filter(|vm| vm.node == here.id && vm.phase == Phase::Live).collect();
+    let vms = all.iter().map(|VmBrief { vm, .. }| vm);
+    let vms: Vec<Vm> = vms.filter(|vm| vm.node == here.id && vm.phase == Phase::Live).cloned().collect();
     let mut found: Vec<_> = vms
         .iter()
         .flat_map(|vm| {
@@ -57,8 +58,12 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
         let group = Label { key, value };
         let members = vms.iter().filter(|vm| placement::is_in_group(&vm.spec.labels, &group));
         let members: Vec<_> = members.map(|vm| vm.name.as_str()).collect();
-        for vm in spread.iter().filter(|_| members.len() > 1) {
-            if let Some(node) = better_node(control, vm, members.len() - 1).await? {
+        if members.len() < 2 {
+            continue;
+        }
+        let counts = candidates::members(&all, &group, None);
+        for vm in &spread {
+            if let Some(node) = better_node(control, vm, members.len() - 1, counts.clone()).await? {
                 let name = &vm.name;
                 let members = members.join(", ");
                 let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
@@ -82,9 +87,14 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
 }
 
 /// A node that could take the VM, and has fewer VMs of its group than the `others` here.
-async fn better_node(control: &Control, vm: &Vm, others: usize) -> Result<Option<NodeName>, ControlError> {
-    let (request, mut candidates) =
-        candidates::others(control, vm, &vm.spec, None, Need::of(vm, &Default::default())).await?;
+async fn better_node(
+    control: &Control,
+    vm: &Vm,
+    others: usize,
+    counts: BTreeMap<NodeId, u32>,
+) -> Result<Option<NodeName>, ControlError> {
+    let need = Need { members: Some(counts), ..Need::of(vm, &Default::default()) };
+    let (request, mut candidates) = candidates::others(control, vm, &vm.spec, None, need).await?;
     candidates.retain(|candidate| usize::try_from(candidate.group_count).is_ok_and(|count| count < others));
 
     Ok(placement::place(&request, &candidates).ok().map(|decision| decision.name))

@@ -159,7 +159,8 @@ pub(super) async fn publish(
     version: TemplateVersion,
 ) -> Result<Recorded, ControlError> {
     let image = version.image();
-    let publication = Publication { job: public(job), claim, version, keep: KEEP.filter(|_| job.upstream.is_some()) };
+    let publication =
+        Publication { job: public(job), claim, version, keep: if job.upstream.is_some() { KEEP } else { None } };
     let committed =
         author.propose(&control.consensus, Command::Template(TemplateCommand::Publish(Box::new(publication)))).await?;
     control.images.recorded(image).await;

@@ -56,5 +56,5 @@ pub(super) async fn is_abandoned(control: &Control, claim: &Claim) -> Result<boo
 
 /// The progress that a live holder reports.
 pub fn progress(control: &Control, claim: &Claim) -> Option<Progress> {
-    control.downloads.reported(claim.node, claim.id).filter(|_| control.observed().takes_part(claim.node))
+    if control.observed().takes_part(claim.node) { control.downloads.reported(claim.node, claim.id) } else { None }
 }

@@ -52,7 +52,7 @@ pub(super) async fn changed(
 /// Reads the checksum and the beginning of the image at a location.
 pub async fn check(control: &Control, location: &Location) -> Result<CatalogCheck, ImportError> {
     let pinned = location.sha256.map(Checksum::Sha256);
-    let sha256 = location.sha256.filter(|_| location.sums.is_none());
+    let sha256 = if location.sums.is_none() { location.sha256 } else { None };
     let file = present(control, &Location { sha256, ..location.clone() }).await?;
     if let Some((expected, actual @ Checksum::Sha256(_))) = pinned.zip(file.checksum)
         && expected != actual

@@ -151,8 +151,8 @@ pub fn schedules(view: &View<'_>) -> Result<Vec<wire::BackupSchedule>, ReadError
 pub fn notify(Notify { webhook, mail, ntfy, heartbeat }: Notify, query: wire::NotifyQuery) -> NotifySettings {
     NotifySettings {
         webhook: webhook.as_deref().map(origin),
-        ntfy: ntfy.as_deref().filter(|_| query.all).map(origin),
-        heartbeat: heartbeat.as_deref().filter(|_| query.all).map(origin),
+        ntfy: if query.all { ntfy.as_deref().map(origin) } else { None },
+        heartbeat: if query.all { heartbeat.as_deref().map(origin) } else { None },
         mail: mail.map(|mail| MailSettings { server: origin(&mail.server), from: mail.from, to: mail.to }),
     }
 }

@@ -72,7 +72,7 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
     let lost = move |vm: &Vm, is_on_ceph: bool, newest: Option<&Backup>| {
         let can_fail_over = (is_on_ceph && vm.node != me && crate::view::vm_status(vm, &observed).silent.is_some())
             || has_newer_replica(vm, newest, &observed);
-        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| is_drill || !can_fail_over)
+        if is_drill || !can_fail_over { lost(vm, &observed, &observer.pools(vm.node), me) } else { None }
     };
     Ok(control.consensus.read(move |view| read_all(view, &scope, lost, now)).await?)
 }

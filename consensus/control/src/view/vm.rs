@@ -114,7 +114,8 @@ fn migration(vm: &Vm, current: &Migration, state: Option<VmState>) -> WireMigrat
 pub fn replica(vm: &Vm, observed: &Observed) -> Option<WireReplica> {
     let replica = vm.moves.replica.as_ref()?;
     let at = observed.seen(replica.node).and_then(|seen| seen.replicas.get(&vm.id)).copied();
-    let (at, stale_at) = (at.map(Into::into), at.map(|at| replica.stale_at(at).into()));
+    let stale_at = at.map(|at| replica.stale_at(at).into());
+    let at = at.map(Into::into);
     Some(WireReplica { node: replica.name.clone(), every: replica.every, at, stale_at, problem: None })
 }
 
@@ -136,7 +137,8 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         heard => Some(Silent { since: heard.map(|owner| owner.since.into()) }),
     };
     let runs = silent.is_none() && report.is_some_and(|report| report.state == VmState::Running);
-    let usage = owner.filter(|_| runs).and_then(|owner| owner.usage.get(&vm.id)).copied().unwrap_or_default();
+    let of_running = if runs { owner } else { None };
+    let usage = of_running.and_then(|owner| owner.usage.get(&vm.id)).copied().unwrap_or_default();
     VmStatus {
         state: report.map_or(VmState::Pending, |report| report.state),
         since: report.map(|report| report.since.into()),
@@ -157,7 +159,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         cpu_percent: usage.cpu,
         memory_used: usage.memory,
         met: report.map(|report| report.sightings.iter().collect()).unwrap_or_default(),
-        lan_addresses: owner.filter(|_| runs).and_then(|owner| owner.lan.get(&vm.id)).cloned().unwrap_or_default(),
+        lan_addresses: of_running.and_then(|owner| owner.lan.get(&vm.id)).cloned().unwrap_or_default(),
         unseen: runs && report.is_some_and(|report| report.unseen),
         // A report about an older generation may be from before the VM was recreated.
         cloud_init_done: report.is_some_and(|report| report.cloud_init_done && report.generation >= vm.generation),
@@ -185,7 +187,7 @@ mod tests {
         let image = ImageRef { template: TemplateName::new("tiny").unwrap(), version: Blake3::of(b"tiny") };
         let create = CreateVm {
             id: VmId::from_random([1; 16]),
-            name: VmName::new("web-1").unwrap(),
+            name: "web-1".parse().unwrap(),
             node: NodeId::from_random(1),
             spec: VmSpec::new(1, ByteSize::mib(512), ByteSize::gib(10), image),
             desired: Desired::Running,

@@ -108,3 +108,8 @@ proptest! {
         prop_assert_eq!(again, all);
     }
 }
+
+/// The next free guest address; none if all are taken.
+fn next_address(subnet: Ipv4Net, last: Option<Ipv4Addr>, mut taken: impl FnMut(Ipv4Addr) -> bool) -> Option<Ipv4Addr> {
+    guest_addresses(subnet, last).find(|ip| !taken(*ip))
+}

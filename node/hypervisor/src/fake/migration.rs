@@ -46,7 +46,7 @@ fn pack(guest: &Guest, outbound: &Outbound) -> io::Result<Parcel> {
     });
     let mut written = BTreeMap::new();
     for (slot, chain) in &guest.open.chains {
-        let top = chain.paths().next().filter(|_| outbound.only_tops);
+        let top = if outbound.only_tops { chain.paths().next() } else { None };
         let layer = top.map_or_else(|| chain.content(), |top| Layer::read(&std::fs::File::open(top)?))?;
         written.insert(*slot, layer.sectors);
     }

@@ -38,7 +38,8 @@ pub(super) fn take(xml: &mut Element, node: &str, hardware: &mut Hardware, found
         || xml.get("os/nvram@template").is_some_and(|template| template.contains(".ms."));
     hardware.secure_boot = has_keys && (xml.get("os/loader@secure") == Some("yes") || xml.text("os/loader").is_none());
     hardware.boot_order = boot_order(xml).parse().unwrap_or_default();
-    let video = xml.get("devices/video/model@vram").filter(|_| xml.get("devices/video/model@type") == Some("vga"));
+    let video =
+        if xml.get("devices/video/model@type") == Some("vga") { xml.get("devices/video/model@vram") } else { None };
     // libvirt writes its default of 16 MiB into every domain.
     let video = video.filter(|kib| ["32768", "65536", "131072", "262144"].contains(kib));
     hardware.video_memory = video.and_then(|kib| format!("{kib}K").parse().ok()).unwrap_or_default();

@@ -90,7 +90,7 @@ fn element(name: &str, attribute: &str, value: &str) -> Element {
 pub fn variables_file(xml: &Element) -> Option<PathBuf> {
     // Before version 9.2, libvirt names the file only while the guest runs.
     let usual = || Some(format!("{VARIABLES}/{}_VARS.fd", xml.text("name")?));
-    xml.text("os/nvram").or_else(usual).filter(|_| has_uefi(xml)).map(PathBuf::from)
+    if has_uefi(xml) { xml.text("os/nvram").or_else(usual).map(PathBuf::from) } else { None }
 }
 
 /// The settings that a domain's definition has too. While this text stays the same, the definition from before the import

@@ -97,7 +97,9 @@ fn cpus(xml: &Element, host: Host<'_>, found: &mut Findings) -> u32 {
     if cpus > host.threads {
         found.changes.push(format!("it has {} CPUs instead of {cpus}, because the node has no more", host.threads));
     }
-    if let Some(model) = xml.text("cpu/model").filter(|_| xml.get("cpu@mode").is_none_or(|mode| mode == "custom")) {
+    if let Some(model) = xml.text("cpu/model")
+        && xml.get("cpu@mode").is_none_or(|mode| mode == "custom")
+    {
         found.changes.push(format!("its CPU model is host instead of {model}"));
     }
     if xml.find("cpu/topology").is_some() && cpus > 1 {

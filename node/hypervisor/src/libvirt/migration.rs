@@ -97,7 +97,9 @@ fn relocated(vm: VmId, xml: &str, outbound: &Outbound) -> Result<String> {
         let name = if device.name == "disk" { "source" } else { "log" };
         let Some(path) = path_in(device, name) else { continue };
         let volume = outbound.volumes.get(&path);
-        if let Some(volume) = volume.filter(|_| device.find("readonly").is_none()) {
+        if let Some(volume) = volume
+            && device.find("readonly").is_none()
+        {
             let mut new = parse(&mirror_xml(vm, &volume.clone().into())?)?;
             new.remove(&["target"]);
             device.set("type", new.get("@type").unwrap_or_default()).remove(&["driver", "source", "backingStore"]);
@@ -154,7 +156,7 @@ impl Session {
             bandwidth: outbound.rate.map(|rate| bandwidth(rate, migrate_disks.len())),
             migrate_disks,
             uri: uri(Channel::Memory),
-            disks_uri: uri(Channel::Disks).filter(|_| copy != 0),
+            disks_uri: if copy != 0 { uri(Channel::Disks) } else { None },
             dest_xml: Some(xml(0)?),
             persist_xml: Some(xml(sys::VIR_DOMAIN_XML_INACTIVE)?),
             ..MigrateParameters::default()
@@ -260,7 +262,7 @@ impl Migrations for Libvirt {
         }
         let open = opener(&self.config, &self.marks, None);
         let (done, result) = oneshot::channel();
-        let rate = outbound.rate.filter(|_| outbound.volumes.len() > 1);
+        let rate = if outbound.volumes.len() > 1 { outbound.rate } else { None };
         let speed_up = async {
             if let Err(error) = self.speed_up(vm, rate).await {
                 tracing::warn!(%vm, %error, "could not give a guest's memory the whole rate of its move");

@@ -187,7 +187,7 @@ impl Session {
         let (state, reason) = handle.state()?;
         // For a guest without a definition, libvirt returns what its definition would be.
         let definition = handle.xml_desc(sys::VIR_DOMAIN_XML_INACTIVE)?;
-        let ours = marked.mark.digest.filter(|_| marked.persistent);
+        let ours = if marked.persistent { marked.mark.digest } else { None };
         let edited = ours.is_some_and(|ours| digest(&definition) != ours);
         let domain = Domain { edited, ..marked.domain(domain_state(state, reason)) };
         let on_ceph = names_ceph(&definition);

@@ -165,7 +165,7 @@ impl<'a> CdXml<'a> {
     pub(super) fn all(spec: &'a DomainSpec) -> Result<Vec<Self>, HypervisorError> {
         let (target, bus) = drive(spec);
         let mut drives = vec![Self::new(spec.vm, spec.cd.as_deref(), target, bus)?];
-        let answers = spec.seed.as_deref().filter(|_| spec.extras.has_answers);
+        let answers = if spec.extras.has_answers { spec.seed.as_deref() } else { None };
         // Their places follow those of the root disk, the first drive, and the data disks on SATA.
         let last = spec.disks.iter().map(|extra| extra.slot + 1).max().filter(|_| spec.disk_bus == DiskBus::Sata);
         let others = [(spec.extras.drivers_cd.as_deref(), DRIVERS_DRIVE), (answers, ANSWERS_DRIVE)];

@@ -76,7 +76,9 @@ impl Backups {
         let snapshot = moment.snapshot.id;
         let parent = moment.parent;
         let stored = self.store_moment(task, moment, (target, repository), scheduled).await?;
-        if let Some(parent) = parent.filter(|_| is_corrected(&stored)) {
+        if let Some(parent) = parent
+            && is_corrected(&stored)
+        {
             tracing::error!(%vm, backup = %parent, "{DIFFERS}");
             self.note_damage(parent, Some(&name), &target.name, DIFFERS.to_owned()).await;
         }

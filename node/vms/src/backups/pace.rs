@@ -32,7 +32,8 @@ impl Pace {
 
     pub(super) fn end(&self, vm: VmId, target: &TargetName, is_complete: bool, now: Timestamp) {
         if let Some(runs) = lock(&self.0).get_mut(&(vm, target.clone()))
-            && let Some(began) = runs.began.take().filter(|_| is_complete)
+            && let Some(began) = runs.began.take()
+            && is_complete
         {
             runs.took = now.since(began);
         }

@@ -40,6 +40,13 @@ pub(super) fn unfinished(dir: &Path) -> Vec<VmId> {
 
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
+struct NewDisk<'a> {
+    vm: VmId,
+    which: &'a Which,
+    pool: &'a PoolName,
+    size: ByteSize,
+}
+
 impl Backups {
     /// The VM in a backup, and the architecture of its node.
     pub async fn describe(&self, backup: &Backup) -> Result<(Vm, Arch)> {
@@ -79,8 +86,10 @@ impl Backups {
         let _turn = if is_weekly { Some(task.cancellable(known.turn.lock()).await?) } else { None };
         let repository = task.cancellable(self.when_free(target)).await??;
         let id = backup.id.to_string();
-        let read =
-            controlled(task, target.rate.filter(|_| is_weekly), move |control| repository.verify(&id, control)).await;
+        let read = controlled(task, if is_weekly { target.rate } else { None }, move |control| {
+            repository.verify(&id, control)
+        })
+        .await;
         self.noting_damage(backup, read).await?;
         self.note_proof(backup.id, Verdict::Verified).await
     }
@@ -106,7 +115,7 @@ impl Backups {
         for (which, pool, size) in Which::all(&DiskSet::of(vm)) {
             task.log(format!("writing disk {}", which.name().map_or("root", |name| name.as_str())));
             let written = tokio::select! {
-                written = self.write_disk(task, &repository, backup, (vm.id, &which, &pool, size)) => written,
+                written = self.write_disk(task, &repository, backup, NewDisk { vm: vm.id, which: &which, pool: &pool, size }) => written,
                 full = self.until_full(&pool) => Err(full),
             };
             self.noting_damage(backup, written).await?;
@@ -128,7 +137,7 @@ impl Backups {
         task: &Task,
         repository: &Repository,
         backup: &Backup,
-        (vm, which, pool, size): (VmId, &Which, &PoolName, ByteSize),
+        NewDisk { vm, which, pool, size }: NewDisk<'_>,
     ) -> Result<()> {
         let mut disk = self.node.jobs.pools.create_open(vm, which, pool, size).await?;
         let repository = repository.clone();

@@ -186,7 +186,7 @@ impl Hub {
             }
         };
         let tends = stuck || viewers.iter().any(Viewer::is_behind);
-        let blocked = writer.filter(|_| stuck);
+        let blocked = if stuck { *writer } else { None };
         tokio::select! {
             () = ctx.stop.cancelled() => HubEvent::Stop,
             join = joins.recv() => HubEvent::Join(join),

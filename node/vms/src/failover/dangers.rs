@@ -68,7 +68,9 @@ impl Jobs {
         let before = std::mem::replace(last, found.clone());
         let now =
             found.filter(|found| Some(found) == before.as_ref()).map(|(which, danger)| describe(vm, &which, danger));
-        if let Some((seen, _)) = now.as_ref().filter(|_| now != *lasting) {
+        if let Some((seen, _)) = now.as_ref()
+            && now != *lasting
+        {
             self.report(vm.id, seen.clone());
             self.wake(vm.id);
         }

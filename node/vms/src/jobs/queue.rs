@@ -105,7 +105,10 @@ impl State {
     /// How long until upkeep may start; none if it is not needed. Only VMs that reconcile has seen count, because it
     /// knows when this node may act on its state.
     pub(crate) fn upkeep_in(&self, now: Instant, may_be_frozen: bool) -> Option<Duration> {
-        let rest = self.rests_until.filter(|_| !may_be_frozen).map_or(Duration::ZERO, |until| until - now);
+        let rest = match self.rests_until {
+            Some(until) if !may_be_frozen => until - now,
+            _ => Duration::ZERO,
+        };
         (self.generation.is_some() && !self.has(Work::Upkeep) && (self.needs_upkeep || may_be_frozen)).then_some(rest)
     }
 
@@ -268,7 +271,7 @@ mod tests {
         drop(pass);
         assert!((&mut second).now_or_never().is_none());
         drop(first);
-        assert!(second.now_or_never().is_some() && !queue.state().job_ran);
+        assert!(second.now_or_never().is_some() && queue.changes() == 0);
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub(crate) fn crowded_out<'a>(all: &'a [Snapshot], crowding: &[SnapshotId], chai
     let safety = safety.skip(1).filter(|snapshot| crowding.contains(&snapshot.id)).last();
     // If the oldest one went, two targets would take turns, and neither could use its own.
     let checkpoint = all.iter().rfind(|snapshot| snapshot.is_checkpoint() && crowding.contains(&snapshot.id));
-    checkpoint.filter(|_| safety.is_some() || chain > CHAIN_MERGE_FROM + 1).or(safety)
+    if safety.is_some() || chain > CHAIN_MERGE_FROM + 1 { checkpoint.or(safety) } else { None }
 }
 
 #[cfg(test)]

@@ -166,7 +166,9 @@ impl Jobs {
         let until = if snapshot.live && !snapshot.is_point() { self.freeze(vm).await? } else { None };
         snapshot.frozen = until.is_some();
         let moment = async {
-            if let Some(step) = prepared.step().filter(|_| snapshot.live) {
+            if let Some(step) = prepared.step()
+                && snapshot.live
+            {
                 self.hypervisor.begin_step(vm, step).await?;
             }
             self.pools.capture(&prepared, snapshot).await?;

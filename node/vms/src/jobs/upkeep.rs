@@ -169,7 +169,7 @@ impl Jobs {
         let status = self.consensus.status().borrow().clone();
         // The beginning of a history, which the leader is about to record, ends all recorded rules.
         let is_recorded = lineage.present() == epoch(status.term);
-        let known = known.filter(|_| is_recorded);
+        let known = if is_recorded { known } else { None };
         let now = SystemClock.now();
         let noted = self.notes.rule(&series).await;
         let change = match noted.filter(|noted| known.as_ref().is_none_or(|known| known.since < noted.since)) {

@@ -5,6 +5,7 @@ use super::{
     link::{self, Delivery, Link, Request, Welcome},
     notes::MoveNote,
     source::Run,
+    survey::Load,
 };
 use crate::{
     jobs::{
@@ -30,11 +31,12 @@ use waifud_hypervisor::Outbound;
 use waifud_model::{
     ids::{SnapshotId, TaskId, VmId},
     migration::{Migration, MigrationPhase, Mode},
+    replica::Replica,
     size::ByteSize,
     storage::{DiskSet, PoolKind},
     vm::Vm,
 };
-use waifud_storage::volumes::{Route, Sender, SnapshotKind, Stage, Volume, VolumeError};
+use waifud_storage::volumes::{Sender, SnapshotKind, Stage, Volume, VolumeError};
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
@@ -52,6 +54,16 @@ pub(crate) struct Outgoing {
     output: usize,
     /// How long the guest stood still before it had arrived.
     pub(crate) paused: Option<Duration>,
+}
+
+struct Shipment {
+    load: Load,
+    note: MoveNote,
+    stage: Stage,
+}
+
+fn replica_on_target<'a>(vm: &'a Vm, migration: &Migration) -> Option<&'a Replica> {
+    vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to)
 }
 
 fn file_name(path: &Path) -> String {
@@ -89,10 +101,69 @@ pub(crate) async fn with_progress<T>(
 }
 
 impl Migrator {
-    /// Sends what the mode and the phase ask for, unless the phase ends first.
+    /// Sends what the mode and the phase ask for, unless the phase ends first. A move with a restart comes here twice: while the
+    /// guest runs, and when it is off.
     pub(crate) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
+        let (load, note) = self.prepare(&run.job, vm, migration).await?;
+        if let Some(stage) = self.choose_stage(&run.job, vm, migration, &load).await? {
+            let phases = self.send_all(run, vm, migration, Shipment { load, note, stage });
+            tokio::select! {
+                biased;
+                sent = phases => sent?,
+                ended = self.phase_ends(vm.id, migration) => return ended.and(Err(MoveError::Cancelled.into())),
+            }
+        }
+        run.attempt.copied = Some(migration.phase);
+        Ok(())
+    }
+
+    /// The phases that need the target. They may be dropped at any point.
+    async fn send_all(&self, run: &mut Run, vm: &Vm, migration: &Migration, shipment: Shipment) -> Result<()> {
+        let Run { job, attempt, outgoing, away_since, .. } = run;
+        let Shipment { mut load, note, stage } = shipment;
+        // The guest runs on here for now, and keeps its images on Ceph and its log.
+        let is_early = (migration.mode, migration.phase) == (Mode::Restart, MigrationPhase::Copying);
+
+        let outgoing = match outgoing {
+            Some(outgoing) => outgoing,
+            None => outgoing
+                .insert(self.offer(vm.id, migration, note, load.payload.images.iter().cloned().collect()).await?),
+        };
+        *away_since = None;
+        if let Some(replica) = replica_on_target(vm, migration) {
+            load.route.point = Some(self.send_point(job, vm, replica, outgoing).await?);
+            if is_early {
+                return Ok(());
+            }
+        }
+        if is_early {
+            return self.send_disks(job, vm, &load, stage, outgoing).await.map(drop);
+        }
+        self.jobs.pools.lend(vm.id, &load.route.shared, migration.to, migration.id).await?;
+        let volumes = self.send_disks(job, vm, &load, stage, outgoing).await?;
+        self.send_output(vm.id, outgoing).await?;
+        if stage == Stage::Open {
+            let shared =
+                volumes.keys().filter(|path| self.jobs.pools.is_in(&load.route.shared, path)).cloned().collect();
+            let outbound = Outbound {
+                shared,
+                volumes,
+                files: outgoing.files.clone(),
+                only_tops: load.route.is_whole,
+                rate: migration.rate,
+            };
+            outgoing.paused = Some(self.send_guest(job, migration.id, outbound, outgoing).await?);
+            attempt.has_left = true;
+            attempt.target = TargetGuest::Waits;
+        }
+        Ok(())
+    }
+
+    /// Finds what has to be sent, and notes the move before it changes anything.
+    async fn prepare(&self, job: &Job, vm: &Vm, migration: &Migration) -> Result<(Load, MoveNote)> {
         let id = vm.id;
         let jobs = &self.jobs;
+        // The record may then lack disks that the VM has.
         if jobs.consensus.read(move |view| view.ahead(id)).await?.is_some() {
             return Err(MoveError::OlderState.into());
         }
@@ -100,18 +171,18 @@ impl Migrator {
         if is_first {
             // After a power cut, this node must still know of the move, or it could start the guest.
             jobs.sync_state().await?;
+            // This only saves bytes.
             if let Err(error) = jobs.expire_and_merge(id).await {
                 tracing::warn!(vm = %id, error = chain(&error), "could not merge before a move");
             }
         }
-        let disks = run.job.queue.start(Work::Change).await;
+        let disks = job.queue.start(Work::Change).await;
         jobs.settle(id).await?;
         drop(disks);
-        let mut load = self.load(vm, migration).await?;
+        let load = self.load(vm, migration).await?;
         if let Some((why, _)) = load.obstacle(vm, migration) {
             return Err(MoveError::Obstacle(why).into());
         }
-        let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to);
         let note = MoveNote {
             id: migration.id,
             is_incoming: false,
@@ -124,80 +195,51 @@ impl Migrator {
             shared: load.route.shared.clone(),
             leaves_snapshots: load.leaves_snapshots || !load.incomplete.is_empty(),
             has_left: false,
-            replica: replica.map(|replica| replica.id),
+            replica: replica_on_target(vm, migration).map(|replica| replica.id),
         };
         if is_first {
+            // Once its images are lent, the guest cannot be registered, and a failover during the move must shut it out.
             jobs.register_guest(id).await?;
             jobs.moves.set(id, note.clone()).await?;
         }
-        let stage = match (migration.mode, migration.phase) {
-            (Mode::Live, _) => Stage::Open,
-            _ if replica.is_some() => Stage::Closed,
-            (Mode::Restart, MigrationPhase::Copying) if load.route.shared.len() == load.route.pools.len() => {
-                run.attempt.copied = Some(migration.phase);
-                return Ok(());
-            }
-            (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(&run.job, migration, 1).await {
-                Ok(snapshot) => Stage::Early(snapshot),
+        Ok((load, note))
+    }
+
+    /// How the disks can be read in this phase. None if nothing can be sent before the guest has stopped.
+    async fn choose_stage(&self, job: &Job, vm: &Vm, migration: &Migration, load: &Load) -> Result<Option<Stage>> {
+        Ok(match (migration.mode, migration.phase) {
+            // QEMU copies what the guest has open.
+            (Mode::Live, _) => Some(Stage::Open),
+            // A point carries the data.
+            _ if replica_on_target(vm, migration).is_some() => Some(Stage::Closed),
+            // All is on Ceph.
+            (Mode::Restart, MigrationPhase::Copying) if load.route.shared.len() == load.route.pools.len() => None,
+            // A snapshot goes ahead, so that the guest is off only for what it writes afterwards.
+            (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(job, migration, 1).await {
+                Ok(snapshot) => Some(Stage::Early(snapshot)),
                 Err(error) => {
-                    run.job.task.log(format!("nothing is copied before the guest stops: {}", chain(&error)));
-                    run.attempt.copied = Some(migration.phase);
-                    return Ok(());
+                    job.task.log(format!("nothing is copied before the guest stops: {}", chain(&error)));
+                    None
                 }
             },
+            // ZFS sends only snapshots.
             _ if load.route.is_whole && load.payload.kinds.values().any(|kind| *kind == Some(PoolKind::Zfs)) => {
-                self.snapshot(&run.job, migration, 2).await.map(|_| Stage::Closed)?
+                self.snapshot(job, migration, 2).await?;
+                Some(Stage::Closed)
             }
-            _ => Stage::Closed,
-        };
-        let Run { job, attempt, outgoing, away_since, .. } = run;
-        let work = async {
-            let outgoing = match outgoing {
-                Some(outgoing) => outgoing,
-                None => outgoing
-                    .insert(self.offer(id, migration, note, load.payload.images.iter().cloned().collect()).await?),
-            };
-            *away_since = None;
-            if let Some(replica) = replica {
-                let Outgoing { sender, done, .. } = outgoing;
-                sender.wire.send(&Delivery::Disks).await?;
-                let theirs = sender.holdings().await?;
-                let point = self.take_point(job, vm, replica).await?;
-                let send = jobs.pools.replicate(id, (&point, BTreeSet::new()), theirs, sender);
-                with_progress(job, done.clone(), None, send).await?;
-                if (migration.mode, migration.phase) == (Mode::Restart, MigrationPhase::Copying) {
-                    attempt.copied = Some(migration.phase);
-                    return Ok(());
-                }
-                load.route.point = Some(point.id);
-            }
-            if !matches!(stage, Stage::Early(_)) {
-                jobs.pools.lend(id, &load.route.shared, migration.to, migration.id).await?;
-            }
-            let volumes = self.send_disks(job, vm, (&load.route, load.bytes()), stage, outgoing).await?;
-            if !matches!(stage, Stage::Early(_)) {
-                self.send_output(id, outgoing).await?;
-            }
-            if stage == Stage::Open {
-                let outbound = Outbound {
-                    shared: volumes.keys().filter(|path| jobs.pools.is_in(&load.route.shared, path)).cloned().collect(),
-                    volumes,
-                    files: outgoing.files.clone(),
-                    only_tops: load.route.is_whole,
-                    rate: migration.rate,
-                };
-                outgoing.paused = Some(self.send_guest(job, migration.id, outbound, outgoing).await?);
-                attempt.has_left = true;
-                attempt.target = TargetGuest::Waits;
-            }
-            attempt.copied = Some(migration.phase);
-            Ok(())
-        };
-        tokio::select! {
-            biased;
-            sent = work => sent,
-            ended = self.phase_ends(id, migration) => ended.and(Err(MoveError::Cancelled.into())),
-        }
+            _ => Some(Stage::Closed),
+        })
+    }
+
+    /// Brings the replica up to date, as a round does.
+    async fn send_point(&self, job: &Job, vm: &Vm, replica: &Replica, outgoing: &mut Outgoing) -> Result<SnapshotId> {
+        let Outgoing { sender, done, .. } = outgoing;
+        sender.wire.send(&Delivery::Disks).await?;
+        let theirs = sender.holdings().await?;
+        let point = self.take_point(job, vm, replica).await?;
+        let send = self.jobs.pools.replicate(vm.id, (&point, BTreeSet::new()), theirs, sender);
+        with_progress(job, done.clone(), None, send).await?;
+        Ok(point.id)
     }
 
     /// Takes the temporary snapshot with this number, unless the move has it already.
@@ -230,15 +272,15 @@ impl Migrator {
         &self,
         job: &Job,
         vm: &Vm,
-        (route, total): (&Route, ByteSize),
+        load: &Load,
         stage: Stage,
         Outgoing { sender, done, .. }: &mut Outgoing,
     ) -> Result<BTreeMap<PathBuf, Volume>> {
         let disks = DiskSet::of(vm);
         let variables = self.jobs.variables(vm.id, vm.disk_life).await?;
         sender.wire.send(&Delivery::Disks).await?;
-        let send = self.jobs.pools.send(vm.id, (&disks, variables), route, stage, sender);
-        Ok(with_progress(job, done.clone(), Some(total), send).await?)
+        let send = self.jobs.pools.send(vm.id, (&disks, variables), &load.route, stage, sender);
+        Ok(with_progress(job, done.clone(), Some(load.bytes()), send).await?)
     }
 
     async fn output(&self, vm: VmId) -> Result<[Vec<u8>; 2]> {

@@ -194,12 +194,16 @@ impl Migrator {
     }
 
     async fn switch(&self, run: &mut Run, vm: &Vm, migration: &Migration, phase: MigrationPhase) -> Result<()> {
-        let (vm, resumes, began) = (vm.id, vm.desired == Desired::Running, Instant::now());
+        let resumes = vm.desired == Desired::Running;
+        let vm = vm.id;
+        let began = Instant::now();
         let record = async { self.advance(vm, migration, phase, None).await.map(|()| began.elapsed()) };
         let outgoing = run.outgoing.take_if(|_| phase == MigrationPhase::Switched);
         let paused = outgoing.as_ref().and_then(|outgoing| outgoing.paused);
         let (recorded, ()) = tokio::join!(record, self.send_last_output(vm, outgoing));
-        if let (Ok(recording), Some(paused)) = (&recorded, paused.filter(|_| resumes)) {
+        if let (Ok(recording), Some(paused)) = (&recorded, paused)
+            && resumes
+        {
             run.job.task.log(format!("the guest was paused for about {} ms", (paused + *recording).as_millis()));
         }
         if let Some(note) = self.jobs.moves.of(vm).filter(|note| recorded.is_err() && !note.has_left)

@@ -64,7 +64,9 @@ impl Load {
                 remedy,
             ));
         }
-        if let Some(pool) = shared.first().filter(|_| self.leaves_snapshots) {
+        if let Some(pool) = shared.first()
+            && self.leaves_snapshots
+        {
             let remedy = "move it without --pool and --without-snapshots, to a node with the same pools".to_owned();
             return Some((format!("its snapshots cannot stay behind, because {to} shares pool {pool}"), remedy));
         }

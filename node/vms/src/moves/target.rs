@@ -66,8 +66,8 @@ impl Migrator {
                 return Ok(Some(local));
             }
             Request::Ownership(vm, epoch) => wire.answer(self.ownership(from, vm, epoch).await?).await?,
-            Request::HandIn(vm, replica) => self.hand_in(from, (vm, replica), wire).await?,
-            Request::Round(vm, replica, images) => self.take_round(from, (vm, replica), images, wire).await?,
+            Request::HandIn(vm, replica) => self.hand_in(from, vm, replica, wire).await?,
+            Request::Round(vm, replica, images) => self.take_round(from, vm, replica, images, wire).await?,
             Request::HasGuest(vm, id) => {
                 let is_on = hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active());
                 // Without a note, the VM has arrived in a history that the source does not know.

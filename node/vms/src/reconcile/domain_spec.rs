@@ -71,7 +71,7 @@ fn system_uuid(vm: &Vm) -> Option<uuid::Uuid> {
     let hardware = &vm.spec.hardware;
     let neutral = hardware.neutral_uuid.then(|| vm.guest_id().neutral_uuid());
     let uuid = hardware.imported.as_ref().map(|imported| imported.uuid).or(neutral);
-    uuid.filter(|_| vm.spec.cloud_init.datasource != Datasource::Ec2)
+    if vm.spec.cloud_init.datasource != Datasource::Ec2 { uuid } else { None }
 }
 
 /// Whether a guest with these SMBIOS values uses the data source of `vm`.
@@ -100,7 +100,7 @@ pub(super) fn disk_limit(vm: &Vm) -> DiskLimit {
 
 /// The answer file that a guest gets on a CD, in the place of cloud-init's seed.
 pub fn answer_file(vm: &Vm) -> Option<&[u8]> {
-    vm.spec.cloud_init.answer_file().filter(|_| vm.spec.hardware.os == GuestOs::Windows)
+    if vm.spec.hardware.os == GuestOs::Windows { vm.spec.cloud_init.answer_file() } else { None }
 }
 
 /// See [`Extras::fixed`].

@@ -154,7 +154,10 @@ impl Statuses {
         };
         let goes_on = before.is_some_and(|seen| seen.state == state && seen.since == since);
         // Sightings count only for the run in which they were made.
-        let sightings = before.filter(|_| goes_on).map(|seen| seen.sightings).unwrap_or_default();
+        let sightings = match before {
+            Some(seen) if goes_on => seen.sightings,
+            _ => Sightings::default(),
+        };
         let unseen = goes_on && before.is_some_and(|seen| seen.unseen);
         let now = VmObservation { state, generation, since, sightings, cloud_init_done, unseen, waits };
         let status = vms.entry(vm).or_insert_with(|| VmStatus::new(now));
@@ -256,7 +259,10 @@ impl Statuses {
     pub(super) fn record_failure(&self, vm: VmId, step: Option<Step>, error: String, attempts: u32, wait: Duration) {
         let now = self.clock.now();
         self.update(vm, |status| {
-            let since = status.failure.as_ref().filter(|_| attempts > 1).map_or(now, |before| before.since);
+            let since = match &status.failure {
+                Some(before) if attempts > 1 => before.since,
+                _ => now,
+            };
             status.doing = None;
             status.failure = Some(StepFailure { error, step, attempts, since, next_try: now.plus(wait) });
         });

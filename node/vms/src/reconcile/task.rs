@@ -356,12 +356,15 @@ impl Task {
         } else {
             // The status so far may have the record's generation, although the VM does not satisfy it yet.
             let is_new = statuses.get(self.id).is_some_and(|status| status.observation.state == VmState::Pending);
-            let earlier =
-                desired.filter(|_| is_new).map(|desired| Generation(desired.vm.generation.0.saturating_sub(1)));
+            let earlier = if is_new {
+                desired.map(|desired| Generation(desired.vm.generation.0.saturating_sub(1)))
+            } else {
+                None
+            };
             generation_of(desired, plan).or(earlier)
         };
         statuses.record_guest(self.id, plan.state, generation, guest);
-        let died = domain.filter(|_| plan.state == VmState::Crashed).and_then(|domain| domain.died.clone());
+        let died = if plan.state == VmState::Crashed { domain.and_then(|domain| domain.died.clone()) } else { None };
         statuses.hold(self.id, plan, self.history.restarts(), died);
     }
 
@@ -415,7 +418,7 @@ impl Task {
 /// The generation to show: the record's if the VM satisfies it or is changing towards it, otherwise the previous one.
 fn generation_of(desired: Option<&DesiredVm>, plan: &Plan) -> Option<Generation> {
     let settled = matches!(plan.state, VmState::Running | VmState::Paused | VmState::Stopped | VmState::Crashed);
-    desired.filter(|_| plan.steps.is_empty() || !settled).map(|desired| desired.vm.generation)
+    if plan.steps.is_empty() || !settled { desired.map(|desired| desired.vm.generation) } else { None }
 }
 
 /// True if a listing shows another state than the task last observed.

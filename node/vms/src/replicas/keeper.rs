@@ -150,7 +150,8 @@ impl Migrator {
     async fn for_owner(
         &self,
         from: NodeId,
-        (id, replica): (VmId, TaskId),
+        id: VmId,
+        replica: TaskId,
         work: impl AsyncFnOnce(&Vm) -> Result<()>,
     ) -> Result<()> {
         let is_it = |vm: &Vm| {
@@ -176,7 +177,7 @@ impl Migrator {
         }
     }
 
-    pub(crate) async fn hand_in(&self, from: NodeId, of @ (id, _): (VmId, TaskId), wire: &mut Wire) -> Result<()> {
+    pub(crate) async fn hand_in(&self, from: NodeId, id: VmId, replica: TaskId, wire: &mut Wire) -> Result<()> {
         let work = async |_: &Vm| {
             let all = self.jobs.pools.snapshots(id).await?;
             let has_some = all.iter().any(|snapshot| snapshot.kind == SnapshotKind::LostWrites && !snapshot.incomplete);
@@ -190,13 +191,14 @@ impl Migrator {
             }
             Ok(())
         };
-        self.for_owner(from, of, work).await
+        self.for_owner(from, id, replica, work).await
     }
 
     pub(crate) async fn take_round(
         &self,
         from: NodeId,
-        of @ (id, replica): (VmId, TaskId),
+        id: VmId,
+        replica: TaskId,
         images: BTreeMap<String, u64>,
         wire: &mut Wire,
     ) -> Result<()> {
@@ -226,7 +228,7 @@ impl Migrator {
             }
             Ok(taken?)
         };
-        self.for_owner(from, of, work).await
+        self.for_owner(from, id, replica, work).await
     }
 
     /// The newest point of a replica on this node. With `claim`, rounds keep it while the VM has this generation.

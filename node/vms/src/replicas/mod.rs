@@ -102,7 +102,7 @@ impl Migrator {
             return Ok(self.keep(id, record).await?.then_some(LOOK_EVERY));
         };
         self.observations.publish_replica(id, None);
-        let Some(replica) = vm.moves.replica.as_ref().filter(|_| vm.phase == Phase::Live) else {
+        let (Some(replica), Phase::Live) = (&vm.moves.replica, vm.phase) else {
             self.jobs.queue(id).need_upkeep();
             return Ok(None);
         };

@@ -259,6 +259,7 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
         cpu: None,
         machine: Default::default(),
         pin: wanted.pin,
+        subnet_of: None,
         node_labels: Default::default(),
         bridges: Vec::new(),
     };

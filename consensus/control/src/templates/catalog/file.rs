@@ -83,7 +83,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<CatalogEntry>, String> {
             if !seen.insert((name.clone(), arch)) {
                 return Err(wrong("it is in the file twice"));
             }
-            let least_cpu = image.least_cpu.filter(|_| arch == Arch::X86_64);
+            let least_cpu = if arch == Arch::X86_64 { image.least_cpu } else { None };
             let system = GuestSystem {
                 user: image.user.clone(),
                 arch: Some(arch),

@@ -92,7 +92,7 @@ fn keep_on(
     recent: &Recent,
     timeouts: &GuestTimeouts,
 ) -> Plan {
-    let live = domain.live.as_ref().filter(|_| state != DomainState::ShuttingDown);
+    let live = if state != DomainState::ShuttingDown { domain.live.as_ref() } else { None };
     let mut steps = Vec::new();
     if !seen.reserved {
         steps.push(Step::ReserveAddress);
@@ -131,5 +131,5 @@ fn keep_on(
         steps.push(Step::Start);
     }
     steps.extend(old_roots(vm, seen).into_iter().chain(late.into_iter().map(Step::Adjust)));
-    Plan { hold: hold.filter(|_| steps.is_empty()), steps, state: word(state), pending }
+    Plan { hold: if steps.is_empty() { hold } else { None }, steps, state: word(state), pending }
 }

@@ -231,7 +231,8 @@ impl<'a> Run<'a> {
     async fn start(scenario: &'a Scenario) -> Self {
         let interceptor = Interceptor::new();
         let world = World::start_intercepted(&interceptor);
-        let (vm, foreign) = (samples::vm(1).id, samples::vm(9).id);
+        let vm = samples::vm(1).id;
+        let foreign = samples::vm(9).id;
         world.hypervisor.add_foreign(foreign);
         world.set_location(foreign, VmLocation::Gone);
         let run = Self { scenario, interceptor, world, vm, foreign };
