@@ -2,6 +2,11 @@
 //!
 //! In: the replicated state. Out: the CA that signs this node's certificate for HTTPS, and a header by which `waifuctl` learns about the CA
 //! that will replace it. The nodes' own connections use another CA.
+//!
+//! The replicated state contains the CAs' keys, so every copy of it is secret: databases and snapshots. `waifuctl cluster
+//! backup` encrypts its copy. One CA signs the nodes' certificates for each other, another one those for HTTPS. Members accept
+//! each other by key whichever CA signed them (`gossip/src/peers/members.rs`), so the former is replaced in one step, and a
+//! node that was off can return.
 
 use crate::config::Config;
 use axum::{Router, http::HeaderValue, middleware::map_response, response::Response};

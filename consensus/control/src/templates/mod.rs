@@ -6,6 +6,13 @@
 //! ```
 //!
 //! Passwords and queries in URLs are only needed during a request. They are neither stored nor repeated in errors.
+//!
+//! A version has two digests. `version` is that of the published file, and identifies it in the state and the API.
+//! `TemplateVersion::image` is that of the stored bytes, and names it in the store and in gossip.
+//!
+//! A download runs under a claim in the state (`claim.rs`). Its holder gossips the progress. When that stops, another node
+//! proposes a claim that names the one it replaces; `apply` only compares the ids. The version is recorded by the command that
+//! ends the claim, so a holder that was replaced or cancelled records nothing.
 
 pub mod add;
 pub mod catalog;

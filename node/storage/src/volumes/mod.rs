@@ -10,6 +10,28 @@
 //!                                                                     ├── rbd: images on Ceph, which nodes share
 //!                                                                     └── zfs: volumes and their clones
 //! ```
+//!
+//! The record of a VM names the pool that each disk should be in; the owner's notes in `volumes.made` name the pool that it is
+//! in. A difference is a move. The state has only the schedules of snapshots and the last request to restore one
+//! (`model::storage`). The snapshots are known to the owner alone, and other nodes forward requests to it.
+//!
+//! A restore is a new life of the disks, as a recreation is: `apply` raises `disk_life`, and reconcile creates the new disks
+//! from the snapshot. Nothing is overwritten, so the step can be interrupted anywhere.
+//!
+//! For a running guest, the storage returns a `GuestStep`, and `hypervisor/libvirt/block_jobs.rs` carries it out. The step is
+//! noted before it begins. After a crash, the files that the guest has open show how far it got (`Pools::settle`). Under
+//! AppArmor, a merge first removes libvirt's deny rules for its files (`libvirt/apparmor.rs`). Merges go downwards: pulling
+//! data into the top file would need no such edit, but QEMU can lose the pulled data in a crash.
+//!
+//! A VM's tree notes the length and the time of each file of its snapshots. A snapshot with a file that differs is no base for
+//! a backup or a round any more (`dir/stamps.rs`).
+//!
+//! A pool's mark names the node and the data directory that own it. It is read whenever the pool's id is, and the pure
+//! `pools/marks.rs` decides. Nodes before 0.4 wrote no marks, so the first one that does enters all members whose records have
+//! that id. In such a shared directory, `dir/vm_files.rs` hides all VMs but a fixed list (`volumes/share.rs`).
+//!
+//! The files decide which images are needed. No file of a VM gets or loses a name while its pool is scanned, and a scan in
+//! which a file has vanished does not count. An image goes after scans that are 30 s apart (`images/garbage.rs`).
 
 mod base;
 mod deleted;

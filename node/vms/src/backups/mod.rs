@@ -9,6 +9,28 @@
 //!                   ├─► restore ─► pools, trial ────┼─► targets ─► repository
 //!   timer ─► upkeep ┴─► prune ──────────────────────┘
 //! ```
+//!
+//! A target's repository is the truth about its backups. The state has a list of them, made from the tags of their restic
+//! snapshots (`backups/catalog.rs`), so that nothing waits for a target that is away. A daily comparison repairs the list.
+//! `model::backup::policy` decides what is due and what expires. Backups are ordered by a number that never goes back, not by
+//! their time.
+//!
+//! Whoever applies a retention rule first has it recorded (`model::storage::Retention`). So a rule that has become smaller is
+//! noticed whatever the reason was, and the earlier one stays in force for seven days. The same holds for snapshots.
+//!
+//! `rustic_core` provides keys, trees and pruning. Packs and the index are written by our own code, because the crate's
+//! archiver hashes holes and saves a snapshot without a file that it could not read. Disks are read and written through a
+//! confined `qemu-nbd` (`volumes/nbd.rs`). While a backup reads, the VM's queue is free, but its merges and moves wait
+//! (`jobs/reading.rs`).
+//!
+//! After a backup, its snapshot becomes the *checkpoint* of that target, and names the backup (`jobs/checkpoints.rs`). The pool
+//! finds the changes between two snapshots (`Pool::changes`), and the other chunks are taken from that backup if the index
+//! still has them (`parent.rs`). Each doubt leads to reading everything, so a checkpoint may be deleted at any time. With
+//! reflinks, it is a copy like any snapshot: a file in the chain would limit the VM to 14 snapshots.
+//!
+//! A restored VM has a new id. One command creates it, and stops and renames the one that it replaces (`rules/backups.rs`). The
+//! new VM inherits the guest's *identity*: the id from which instance-ids are made, and the MAC. So a VM's MAC need not belong
+//! to its address, and an address is free only if its MAC is free too. Backups belong to that identity.
 
 mod catalog;
 mod control;

@@ -13,6 +13,10 @@
 //!   other nodes ► moves ───────┤
 //!   reconcile ─────────────────┴─► import, removal ─► release
 //! ```
+//!
+//! A copy, a restore and an import from files write the disks first, then wait for a quorum and record the VM
+//! (`ops/vm_with_disks.rs`). They delete the disks unless the cluster has recorded the VM, or may have. An import from libvirt
+//! records the VM first; its disks stay where they are, in the pool `outside` (`model::import`).
 
 mod checkpoints;
 mod export;

@@ -7,6 +7,9 @@
 //!
 //! Each node takes the steps at the end by itself, when its replica shows how the move has ended. The target never resumes or starts the
 //! guest before that, so undoing a move never loses a write.
+//!
+//! A move to another node is in the VM's record, as phases (`model::migration`). The source leads it and ends it, because only
+//! it knows whether the guest has left. Disks and libvirt's sockets share a QUIC connection of their own.
 
 mod end;
 mod error;

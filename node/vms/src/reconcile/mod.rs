@@ -14,6 +14,19 @@
 //!   sweep (bulk) ────────┘                 ├──> Statuses: VmStatus, Observations    └──> hypervisor, volumes,
 //!                                          └──> Reports ──> Proposer                     images, network
 //! ```
+//!
+//! The owner compares a VM's record with what libvirt reports and plans steps (`reconcile/plan`, pure). All differences between
+//! a running guest and its record are in one list (`plan/differences.rs`): each is applied live or waits for the next start,
+//! with a reason that users see. If a guest refuses a change, this is remembered only for the present generation; forgetting it
+//! costs one more try. `reconcile/tests/faults.rs` runs every verb with every fault before and after every call.
+//! `reconcile/tests/real.rs` does the same on a real libvirtd that is killed, stopped and runs out of disk space
+//! (`tests/lab/contract.sh`).
+//!
+//! Power is the only thing that an owner changes without the cluster. It keeps the command in a file, with the generation to
+//! which it refers, and applies it on top of the record. When there is a quorum again, it proposes the command, or drops it
+//! with an event if another power command came later. The owner asks the cluster first; when it gives up, it withdraws what is
+//! still on its way to other nodes (`gossip/src/peers/protocol.rs`), which would otherwise arrive late and override newer
+//! decisions. `docs/foreign-changes.md` describes what happens when other tools change domains.
 
 mod backoff;
 mod disk_jobs;

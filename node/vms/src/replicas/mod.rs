@@ -4,6 +4,16 @@
 //!   owner (rounds):   am I still the owner? ─► take a point ─► send ─► compare ─► delete the point before it
 //!   replica (keeper):  answer ─► hand in the writes that a failover has lost ─► take ─► merge ─► publish its moment
 //! ```
+//!
+//! A replica has snapshots and no disks. Each round takes a hidden snapshot, a *point*, and sends it after the users' new ones
+//! as its difference from a snapshot that both nodes have: the files above that one in a directory, a stream on ZFS. Without
+//! such a snapshot, hashes decide. QEMU's bitmaps would save the owner's merge, but a crash of QEMU breaks them, and restores,
+//! merges and stopped guests would each need a way of their own. The nodes merge by themselves, so they name content only by
+//! snapshots' ids.
+//!
+//! A failover is a restore of the newest complete point on the other node. It raises `Moves::epoch`, by which two nodes decide
+//! who owns a VM even if their states differ (`failover/ownership.rs`). The old owner's disks become a snapshot that it hands
+//! in.
 
 mod error;
 mod keeper;
