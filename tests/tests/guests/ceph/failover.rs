@@ -135,7 +135,8 @@ async fn is_cut_off_from_both(cluster: &Cluster, web: &Guest) -> Result<Guest> {
     let (new, _) = writer.is_replaced(cluster).await?;
     assert!(web.process(cluster).is_some() && web.page(cluster).is_none());
     let blocked = ceph(cluster).run("ceph osd blocklist ls")?;
-    assert!(client.lines().filter(|address| blocked.contains(address)).count() == 2, "{client}{blocked}");
+    // One for each disk, of this guest and of the one that the first failover has replaced.
+    assert!(client.lines().filter(|address| blocked.contains(address)).count() == 4, "{client}{blocked}");
     cluster.lab().wire().heal()?;
     writer.ends(cluster).await.map(|()| new)
 }
@@ -148,7 +149,7 @@ async fn is_frozen_and_wakes(cluster: &mut Cluster, web: &Guest) -> Result<Guest
     signal(cluster, "STOP")?;
     // As librbd does when it breaks a lock. Such an entry cannot be made longer.
     let register = format!("rados -p vms listomapkeys waifud-{} | grep ^client | cut -d' ' -f4", web.id);
-    ceph(cluster).run(&format!("ceph osd blocklist add $({register} | head -1) 100"))?;
+    ceph(cluster).run(&format!("ceph osd blocklist add $({register} | tail -1) 100"))?;
     let (new, stored) = writer.is_replaced(cluster).await?;
     assert_eq!(
         ceph(cluster).run("ceph osd blocklist ls 2> /dev/null | grep -c \" $(date +%Y)-\" || true")?.trim(),
