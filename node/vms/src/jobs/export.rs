@@ -32,7 +32,7 @@ impl Jobs {
     ) -> Result<(u64, Upload)> {
         let job = self.job(vm, task);
         let lease = job.start(Work::Backup).await?;
-        let turn = job.start(Work::Job).await?;
+        let turn = self.turn(&job).await?;
         self.merge_before_reading(&job).await;
         let snapshot = self.source(&job, from).await?;
         drop(turn);

@@ -57,7 +57,7 @@ impl Jobs {
     pub(crate) async fn lend(&self, vm: VmId, target: &TargetName, task: &Task) -> Result<(Moment, Place)> {
         let job = &self.job(vm, task);
         let lease = job.start(Work::Backup).await?;
-        let turn = job.start(Work::Job).await?;
+        let turn = self.turn(job).await?;
         self.merge_before_reading(job).await;
         self.check_recorded(job.vm).await?;
         let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await?;

@@ -2,11 +2,12 @@
 
 use super::{
     Jobs, Result,
-    queue::{Job, Work},
+    queue::{Job, Place, Work},
     snapshots::Wanted,
 };
-use std::fs::File;
-use tokio::time::Instant;
+use crate::moves::AGAIN;
+use std::{fs::File, time::Duration};
+use tokio::time::{Instant, sleep};
 use waifud_model::{
     command::Actor,
     ids::{SnapshotId, VmId},
@@ -16,6 +17,9 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{Snapshot, SnapshotKind, Volumes as _};
 use waifud_tasks::{Kind, Task};
+
+/// After this time a request goes on, because the end of a move may wait for the room that deleting a snapshot frees.
+const MOVE_ENDS_WITHIN: Duration = Duration::from_secs(20);
 
 impl Jobs {
     /// Takes a snapshot, unless the VM has one with this id.
@@ -86,8 +90,24 @@ impl Jobs {
         }
     }
 
+    /// Waits for a request's turn. It lets the end of a move go first: the record shows that a move is undone before its source
+    /// has the disks back.
+    pub(super) async fn turn(&self, job: &Job) -> Result<Place> {
+        let until = Instant::now() + MOVE_ENDS_WITHIN;
+        loop {
+            let turn = job.start(Work::Job).await?;
+            let is_ending = self.moves.of(job.vm).is_some()
+                && self.record(job.vm).await.is_ok_and(|record| record.moves.current.is_none());
+            if !is_ending || Instant::now() >= until {
+                return Ok(turn);
+            }
+            drop(turn);
+            job.task.cancellable(sleep(AGAIN / 10)).await?;
+        }
+    }
+
     async fn in_turn<T>(&self, job: &Job, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let _turn = job.start(Work::Job).await?;
+        let _turn = self.turn(job).await?;
         let done = work.await;
         job.queue.state().rests_until = None;
         job.queue.need_upkeep();
