@@ -6,8 +6,8 @@
 use super::{Agent, AgentError};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// How long a guest may take to register a new CPU. An emulated one needs a second.
 const REGISTERED_WITHIN: Duration = Duration::from_secs(10);

@@ -16,11 +16,11 @@ use bytes::Bytes;
 use futures::stream;
 use serde::Deserialize;
 use serde_json::json;
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
 };
-use tokio::{sync::mpsc, time::sleep};
 use waifud_api::agent::{Base64, ExecOutput, ExecRequest};
 use waifud_model::ids::VmId;
 

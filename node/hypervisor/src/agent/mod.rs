@@ -21,11 +21,8 @@ pub use file::read_file;
 use super::{Hypervisor, HypervisorError};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{
-    io,
-    time::{Duration, Instant},
-};
-use tokio::time::sleep;
+use std::{io, time::Duration};
+use tokio::time::{Instant, sleep};
 use waifud_model::ids::VmId;
 
 /// How many bytes travel in one request. The agent parses a request character by character, and on emulated CPUs that are

@@ -10,9 +10,9 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{Arc, Mutex, OnceLock},
-    time::{Duration, Instant},
+    time::Duration,
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use waifud_api::agent::{ExecOutput, ExecRequest, GuestAgent};
 use waifud_common::mutex::lock;
 use waifud_control::ports::{AgentError as PortError, GuestAgents, NewFile};
