@@ -4,9 +4,11 @@
 //! monitoring work while a target is away.
 
 mod command;
+mod damage;
 mod policy;
 
 pub use command::{BackupCommand, Replaced, RestoreVm, Verdict};
+pub use damage::Damage;
 pub use policy::{Coverage, VERIFY_EVERY, coverage, expired, heir, is_due, newest, next_order, to_verify};
 
 use crate::{
@@ -20,13 +22,6 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
-
-/// The [damage](Proof::damage) of a backup that its target no longer has.
-pub const VANISHED: &str = "it has vanished from its target, and waifud did not delete it";
-/// The damage of a backup whose successor has found a change in the data that it would have skipped.
-pub const DIFFERS: &str = "it differs from the VM's disks where no write was reported. Either it lacks a write, as may other backups \
-                           of the last week, or the node's storage has changed data and this backup has the right version. \
-                           Check the guest's files and the node's disks before you delete it";
 
 /// The beginning of a backup's id, as restic shows it.
 pub fn short_id(id: Sha256) -> String {
@@ -159,21 +154,16 @@ pub struct Proof {
     pub verified_at: Option<Timestamp>,
     /// When a guest was last booted from it.
     pub booted_at: Option<Timestamp>,
-    pub damage: Option<String>,
+    pub damage: Option<Damage>,
     /// When an earlier backup that has expired was last verified. Otherwise each expiry would make a check due.
     pub earlier_verified_at: Option<Timestamp>,
     pub earlier_booted_at: Option<Timestamp>,
 }
 
-/// See [`Proof::differs`].
-pub fn differs(damage: &str) -> bool {
-    damage.ends_with(DIFFERS)
-}
-
 impl Proof {
-    /// Whether the backup [`DIFFERS`], perhaps beside other damage.
+    /// Whether the backup [differs](Damage::Differs), perhaps beside other damage.
     pub fn differs(&self) -> bool {
-        self.damage.as_deref().is_some_and(differs)
+        self.damage.as_ref().is_some_and(Damage::differs)
     }
 
     /// When this backup or an expired one before it was last verified.

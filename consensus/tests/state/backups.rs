@@ -4,7 +4,7 @@ use crate::fixture::*;
 use expect_test::expect;
 use waifud_model::{
     backup::{
-        Access, BackedUp, Backup, BackupCommand, BackupSchedule, DIFFERS, FailedBackup, Proof, Replaced, RestoreVm,
+        Access, BackedUp, Backup, BackupCommand, BackupSchedule, Damage, FailedBackup, Proof, Replaced, RestoreVm,
         Verdict,
     },
     change::VmChange,
@@ -178,13 +178,17 @@ fn last_intact_backup_never_expires() {
         BackupCommand::Sync { target: nas(), found: vec![manual, backup(2), backup(3)], gone: vec![] },
     )
     .unwrap();
-    by_node(&mut bench, 0, BackupCommand::Verify(id(3), Verdict::Damaged("a pack is missing".to_owned()))).unwrap();
+    by_node(&mut bench, 0, BackupCommand::Verify(id(3), Verdict::Damaged(broken()))).unwrap();
     for n in [1, 2] {
         assert!(by_node(&mut bench, 0, BackupCommand::Expire(vec![id(n)])).is_err(), "{n}");
     }
     bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: true });
     bench.by(node(0), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
     assert!(bench.view().backups().unwrap().iter().map(|backup| backup.deleted).eq([false; 3]));
+}
+
+fn broken() -> Damage {
+    Damage::Broken("a pack is missing".to_owned())
 }
 
 #[test]
@@ -194,12 +198,12 @@ fn passed_check_clears_damage_but_not_a_difference_from_the_disk() {
         bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
         by_node(&mut bench, 0, BackupCommand::Sync { target: nas(), found: vec![backup(1)], gone: vec![] }).unwrap();
         for (why, stays) in
-            [("a pack is missing", None), (DIFFERS, Some(DIFFERS)), ("another pack is missing", Some(DIFFERS))]
+            [(broken(), None), (Damage::Differs, Some(Damage::Differs)), (broken(), Some(Damage::Differs))]
         {
-            for verdict in [Verdict::Damaged(why.to_owned()), passed.clone()] {
+            for verdict in [Verdict::Damaged(why), passed.clone()] {
                 by_node(&mut bench, 0, BackupCommand::Verify(id(1), verdict)).unwrap();
             }
-            assert_eq!(bench.view().backup(id(1)).unwrap().unwrap().proof.damage.as_deref(), stays);
+            assert_eq!(bench.view().backup(id(1)).unwrap().unwrap().proof.damage, stays);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{
 use proptest::{collection::vec, prelude::*, strategy::ValueTree as _, test_runner::TestRunner};
 use std::collections::BTreeSet;
 use waifud_model::{
-    backup::{BackupCommand, Verdict},
+    backup::{BackupCommand, Damage, Verdict},
     change::VmChange,
     command::{Actor, Command, Envelope},
     failover::FailoverPolicy,
@@ -136,7 +136,10 @@ fn about_backups(dice: Dice) -> (Actor, BackupCommand) {
         22..34 => (node, BackupCommand::Expire(vec![id])),
         34..44 => (
             node,
-            BackupCommand::Verify(id, dice.pick(&[Verdict::Verified, Verdict::Damaged("a bad pack".to_owned())])),
+            BackupCommand::Verify(
+                id,
+                dice.pick(&[Verdict::Verified, Verdict::Damaged(Damage::Broken("a bad pack".to_owned()))]),
+            ),
         ),
         44..48 => (node, BackupCommand::Sync { target: nas(), found: Vec::new(), gone: vec![id] }),
         48..52 => (local(), BackupCommand::Keep(id)),

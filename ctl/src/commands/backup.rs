@@ -30,7 +30,7 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_model::{
-    backup::{Coverage, VANISHED},
+    backup::{Coverage, Damage},
     labels::Label,
     name::{DiskName, NodeName, TargetName, VmName},
 };
@@ -384,7 +384,7 @@ fn end(context: &Context, result: Result<(), Failure>, count: usize) -> Result<E
 async fn delete(context: &Context, choices: &[Choice], vanished: bool, dry_run: bool) -> Result<(), Failure> {
     let all = context.value(context.client.backups(&BackupsQuery::default()).await?);
     let mut backups = choices.iter().map(|choice| choice.exactly(&all)).collect::<Result<Vec<_>, _>>()?;
-    backups.extend(all.into_iter().filter(|backup| vanished && backup.damage.as_deref() == Some(VANISHED)));
+    backups.extend(all.into_iter().filter(|backup| vanished && backup.damage() == Some(Damage::Vanished)));
     if backups.is_empty() {
         context.hint("no backup has vanished");
         return Ok(());

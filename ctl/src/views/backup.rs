@@ -6,7 +6,7 @@ use crate::{
 };
 use waifud_api::backup::{Backup, BackupEntry, BackupSchedule, BackupStatus, BackupTarget};
 use waifud_model::{
-    backup::{Coverage, VANISHED, differs},
+    backup::{Coverage, Damage},
     name::VmName,
     scope::Scope,
 };
@@ -29,7 +29,7 @@ fn time(backup: &Backup, style: &Style) -> String {
 fn state(backup: &Backup) -> Cell {
     let (text, tone) = match backup {
         Backup { deleting: true, .. } => ("deleting", Tone::Warn),
-        Backup { damage: Some(damage), .. } if damage == VANISHED => ("vanished", Tone::Bad),
+        _ if backup.damage() == Some(Damage::Vanished) => ("vanished", Tone::Bad),
         Backup { damage: Some(_), .. } => ("damaged", Tone::Bad),
         Backup { booted_at: Some(_), .. } => ("booted", Tone::Good),
         Backup { verified_at: Some(_), .. } => ("verified", Tone::Good),
@@ -82,9 +82,9 @@ impl Row for Backup {
 }
 
 pub(crate) fn details(backup: &Backup, style: &Style) -> Details {
-    let remedy = match backup.damage.as_deref() {
-        Some(VANISHED) => "find out who deleted it; then: waifuctl backup delete --vanished",
-        Some(damage) if differs(damage) => {
+    let remedy = match backup.damage() {
+        Some(Damage::Vanished) => "find out who deleted it; then: waifuctl backup delete --vanished",
+        Some(damage) if damage.differs() => {
             "keep it; to compare its files with those of the guest: waifuctl backup restore ID --as NAME"
         }
         _ => "make a new backup, which stores the damaged data again; verify the others; then delete this one",

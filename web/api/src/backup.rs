@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
+    backup::Damage,
     digest::Sha256,
     ids::VmId,
     name::{DiskName, NodeName, PoolName, TargetName, VmName},
@@ -74,6 +75,11 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Its `damage`, by kind.
+    pub fn damage(&self) -> Option<Damage> {
+        self.damage.clone().map(Damage::from)
+    }
+
     /// Whether its VM has this name or id.
     pub fn is_of(&self, vm: &str) -> bool {
         self.vm.as_ref().is_some_and(|name| name.as_str() == vm) || self.vm_id.is_some_and(|id| id.to_string() == vm)

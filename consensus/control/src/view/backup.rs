@@ -56,7 +56,7 @@ pub fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
         added,
         verified_at: proof.verified_at.map(Into::into),
         booted_at: proof.booted_at.map(Into::into),
-        damage: proof.damage,
+        damage: proof.damage.map(String::from),
         deleting: deleted,
         foreign,
     }

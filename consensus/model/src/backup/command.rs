@@ -1,6 +1,6 @@
 //! The commands for backups.
 
-use super::{Access, Backup, BackupSchedule, FailedBackup, Notify};
+use super::{Access, Backup, BackupSchedule, Damage, FailedBackup, Notify};
 use crate::{
     alert::AlertChange,
     command::CreateVm,
@@ -82,7 +82,7 @@ pub enum Verdict {
     Verified,
     /// A guest has also booted from it.
     Booted,
-    Damaged(String),
+    Damaged(Damage),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

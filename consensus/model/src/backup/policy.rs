@@ -194,7 +194,7 @@ mod tests {
         (0..4).for_each(|number| add(&mut all, hour(number)));
         all[0].scheduled = false;
         all[1].proof.verified_at = Some(hour(1));
-        all[3].proof.damage = Some("a pack is missing".to_owned());
+        all[3].proof.damage = Some("a pack is missing".to_owned().into());
         assert_eq!(expired(&all, &target(), "1h".parse().unwrap()), [all[1].id]);
         assert!(is_due(&all, &target(), "1h".parse().unwrap(), hour(3)));
         assert_eq!(to_verify(&all, &target(), hour(3)), Some(&all[2]));

@@ -11,7 +11,7 @@ use super::{
     vms::{self, subject},
 };
 use waifud_model::{
-    backup::{Backup, BackupCommand, DIFFERS, FailedBackup, RestoreVm, VANISHED, Verdict, short_id},
+    backup::{Backup, BackupCommand, Damage, FailedBackup, RestoreVm, Verdict, short_id},
     command::Reply,
     digest::Sha256,
     event::{EventKind, Subject},
@@ -156,12 +156,14 @@ fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, S
     // No check can show why it differs, so that outlasts the verdicts of checks.
     let differs = work.level >= level::THIRD && proof.differs();
     let changes = if let Verdict::Damaged(why) = verdict {
-        let is_further = differs && ![DIFFERS, VANISHED].contains(&why.as_str());
-        let why = if is_further { format!("{}. Also, {DIFFERS}", cut(why)) } else { cut(why) };
+        let why = match Damage::from(cut(&why.to_string())) {
+            Damage::Broken(why) if differs => Damage::BrokenAndDiffers(why),
+            other => other,
+        };
         Changes::none().text("backup_failed", &format!("{name} is damaged: {}", proof.damage.insert(why)))
     } else {
         let has_booted = *verdict == Verdict::Booted;
-        proof.damage = differs.then(|| DIFFERS.to_owned());
+        proof.damage = differs.then_some(Damage::Differs);
         proof.verified_at = Some(work.now);
         proof.booted_at = has_booted.then_some(work.now).or(proof.booted_at);
         Changes::none().set("backup", format_args!("{name}: {}", if has_booted { "booted" } else { "verified" }))

@@ -17,7 +17,7 @@ use waifud_common::{
     mutex::lock,
 };
 use waifud_model::{
-    backup::{self, BackedUp, Backup, BackupCommand, DIFFERS, FailedBackup, Target},
+    backup::{self, BackedUp, Backup, BackupCommand, Damage, FailedBackup, Target},
     command::Actor,
     digest::Sha256,
     ids::{Generation, VmId},
@@ -79,8 +79,8 @@ impl Backups {
         if let Some(parent) = parent
             && is_corrected(&stored)
         {
-            tracing::error!(%vm, backup = %parent, "{DIFFERS}");
-            self.note_damage(parent, Some(&name), &target.name, DIFFERS.to_owned()).await;
+            tracing::error!(%vm, backup = %parent, "{}", Damage::Differs);
+            self.note_damage(parent, Some(&name), &target.name, Damage::Differs).await;
         }
         let id = stored.id.parse().map_err(|_| Error::Manifest(None))?;
         if let Err(error) = self.node.jobs.set_checkpoint(vm, snapshot, &target.name, id).await {

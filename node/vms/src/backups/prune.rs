@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use waifud_backup::{BackupError, Pruned, Stored};
 use waifud_common::causes::chain;
 use waifud_model::{
-    backup::{Backup, BackupCommand, Lineage, Target, VANISHED, Verdict},
+    backup::{Backup, BackupCommand, Damage, Lineage, Target, Verdict},
     command::Actor,
     digest::Sha256,
     ids::NodeId,
@@ -45,7 +45,7 @@ impl Backups {
             .await
             .map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
         let mut listed = self.listed(target).await?;
-        let has_vanished = |backup: &Backup| backup.proof.damage.as_deref() == Some(VANISHED);
+        let has_vanished = |backup: &Backup| backup.proof.damage == Some(Damage::Vanished);
         let record = |stored: &Stored| {
             let (cluster, history) = catalog::origin(stored);
             let is_own = match &lineage {
@@ -79,7 +79,7 @@ impl Backups {
                 .await?;
         }
         for backup in &listed {
-            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(VANISHED.to_owned()))).await?;
+            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(Damage::Vanished))).await?;
         }
         if let Some(last) = listed.last() {
             let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());

@@ -13,7 +13,7 @@ use std::{fs, path::Path, time::Duration};
 use waifud_backup::BackupError;
 use waifud_common::{causes::chain, files, mutex::lock};
 use waifud_model::{
-    backup::{Backup, BackupCommand, DIFFERS, Target, Verdict},
+    backup::{Backup, BackupCommand, Damage, Target, Verdict},
     command::Actor,
     digest::Sha256,
     ids::VmId,
@@ -94,15 +94,15 @@ impl Backups {
         self.note_proof(backup.id, Verdict::Verified).await
     }
 
-    /// Records a passed check, which clears the backup's damage. No check can show why a backup [`DIFFERS`], so that stays.
+    /// Records a passed check, which clears the backup's damage. No check can show why a backup differs, so that stays.
     pub(super) async fn note_proof(&self, id: Sha256, verdict: Verdict) -> Result<()> {
         let proof =
             self.node.consensus.read(move |view| view.backup(id)).await?.map(|now| now.proof).unwrap_or_default();
-        if proof.damage.as_deref() != Some(DIFFERS) {
+        if proof.damage != Some(Damage::Differs) {
             self.propose(BackupCommand::Verify(id, verdict)).await?;
         }
         if proof.differs() {
-            return Err(BackupError::Damaged(format!("the backup can be restored, but {DIFFERS}")).into());
+            return Err(BackupError::Damaged(format!("the backup can be restored, but {}", Damage::Differs)).into());
         }
         Ok(())
     }
@@ -168,14 +168,20 @@ impl Backups {
             let id = backup.id;
             // It may have expired meanwhile.
             if self.node.consensus.read(move |view| view.backup(id)).await?.is_some_and(|now| now.is_usable()) {
-                self.note_damage(id, backup.of.as_ref().map(|of| &of.name), &backup.target, chain(error)).await;
+                self.note_damage(
+                    id,
+                    backup.of.as_ref().map(|of| &of.name),
+                    &backup.target,
+                    Damage::Broken(chain(error)),
+                )
+                .await;
             }
         }
         result
     }
 
-    pub(super) async fn note_damage(&self, id: Sha256, vm: Option<&VmName>, target: &TargetName, why: String) {
-        self.notify("is damaged", vm, target, &why).await;
+    pub(super) async fn note_damage(&self, id: Sha256, vm: Option<&VmName>, target: &TargetName, why: Damage) {
+        self.notify("is damaged", vm, target, &why.to_string()).await;
         if let Err(error) = self.propose(BackupCommand::Verify(id, Verdict::Damaged(why))).await {
             tracing::warn!(%id, error = chain(&error), "could not record that a backup is damaged");
         }

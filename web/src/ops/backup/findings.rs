@@ -8,8 +8,7 @@ use waifud_api::{
     doctor::{Check, Finding},
 };
 use waifud_model::{
-    backup::Target,
-    backup::{Coverage, DIFFERS, VANISHED, differs},
+    backup::{Coverage, Damage, Target},
     scope::Scope,
 };
 
@@ -153,16 +152,16 @@ fn of_target(BackupTarget { name, sheet_confirmed, problem, deleting, .. }: &Bac
 /// Damaged backups, and VMs that may need a restore.
 async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     let backups = app.consensus.read(|view| view::backup::list(view, &Scope::default(), None)).await?;
-    let with_damage = |is_meant: fn(&str) -> bool| {
-        let is_one = |backup: &&Backup| backup.damage.as_deref().is_some_and(is_meant);
+    let with_damage = |is_meant: fn(&Damage) -> bool| {
+        let is_one = |backup: &&Backup| backup.damage().as_ref().is_some_and(is_meant);
         let found = backups.iter().filter(|backup| !backup.deleting).filter(is_one);
         listed(found.map(|backup| format!("{} in {}", backup.short_id(), backup.target)))
     };
-    let vanished = with_damage(|why| why == VANISHED).map(|names| {
+    let vanished = with_damage(|damage| *damage == Damage::Vanished).map(|names| {
         let remedy = "find out who deleted them, and make new backups. Then: waifuctl backup delete --vanished";
         Finding::wrong(Check::Other, format!("backups have vanished: {names}"), "they cannot be restored", remedy)
     });
-    let differing = with_damage(differs).map(|names| {
+    let differing = with_damage(Damage::differs).map(|names| {
         let seen = format!("backups differ from their disks where no write was reported: {names}");
         let means = "either they lack a write, or a node's storage has changed data and they have the right version";
         Finding::wrong(
@@ -172,7 +171,7 @@ async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
             "check the guest's files and the node's disks; waifuctl backup show ID",
         )
     });
-    let damaged = with_damage(|why| why != VANISHED && why != DIFFERS).map(|names| {
+    let damaged = with_damage(Damage::is_broken).map(|names| {
         let means = "they cannot be restored completely, and others may share the damaged data";
         Finding::wrong(Check::Other, format!("damaged backups: {names}"), means, "waifuctl backup show ID")
     });
