@@ -146,6 +146,8 @@ pub struct Decision {
     pub name: NodeName,
     /// Why it was chosen, for display: "most free memory of 3 nodes".
     pub reason: String,
+    /// Whether another node is just as good.
+    pub is_tie: bool,
     /// The nodes that could not take the VM, by name.
     pub rejected: Vec<(NodeName, NodeRejection)>,
 }
@@ -321,7 +323,8 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
         Some((next, _)) => format!("{} of {} nodes", score.advantage(next), scored.len()),
     };
     let reason = if has_libvirt { reason } else { format!("{reason}; the VM waits until libvirt is back there") };
-    Ok(Decision { node: winner.id, name: winner.name.clone(), reason, rejected })
+    let is_tie = scored.get(1).is_some_and(|(next, _)| next == score);
+    Ok(Decision { node: winner.id, name: winner.name.clone(), reason, is_tie, rejected })
 }
 
 /// All reasons why a node cannot take a VM, the most general first.

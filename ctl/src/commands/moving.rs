@@ -74,7 +74,7 @@ pub(super) async fn migrate(
     wait::until(context, vm, Goal::Settled, |_| ()).await?;
     let task = result(context, id).await?;
     let pause =
-        task.into_iter().flat_map(|task| task.log).map(|line| line.text).rfind(|line| line.contains("was paused"));
+        task.and_then(|task| task.paused_ms).map(|millis| format!("the guest was paused for about {millis} ms"));
     clock.done(&format!("{name} is on {to}"), &pause.unwrap_or_default());
     Ok(vec![plan])
 }

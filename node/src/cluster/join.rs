@@ -72,6 +72,7 @@ pub async fn join(config: &Config, token: &str, mut joining_node: JoiningNode) -
         joining_node.capacity.disk = ByteSize::bytes(u64::MAX);
     }
     let joined = redeem(&token, &joining_node, &key).await.map_err(|error| match &error {
+        // Only released versions refuse that size, and their answer has nothing but this text.
         RedeemError::Refused { refusal: JoinRefusal::Conflict(why), .. }
             if is_witness && why.contains("be counted") =>
         {

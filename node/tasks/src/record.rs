@@ -22,6 +22,9 @@ pub struct Record {
     pub progress: Option<Progress>,
     pub log: Vec<(Timestamp, String)>,
     pub end: Option<End>,
+    /// How long a live move has paused its guest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -74,7 +74,18 @@ impl Tasks {
 
     pub fn begin_with_id(&self, id: TaskId, kind: Kind, object: Object, detail: String, by: Option<Actor>) -> Task {
         let started_at = self.clock.now();
-        let record = Record { id, kind, object, detail, by, started_at, progress: None, log: Vec::new(), end: None };
+        let record = Record {
+            id,
+            kind,
+            object,
+            detail,
+            by,
+            started_at,
+            progress: None,
+            log: Vec::new(),
+            end: None,
+            paused_ms: None,
+        };
         let cancelled = watch::Sender::new(false);
         lock(&self.lists).running.insert(id, Running { record, cancelled: cancelled.clone(), undo: None });
         self.changes.send_replace(());
@@ -146,6 +157,10 @@ impl Task {
                 self.0.tasks.changes.send_replace(());
             }
         });
+    }
+
+    pub fn set_paused_ms(&self, millis: u64) {
+        self.update(|task| task.record.paused_ms = Some(millis));
     }
 
     /// For a task that its VM's record asks for. It would begin again, so users cancel it with this change.

@@ -36,6 +36,9 @@ pub struct Task {
     /// Its last few messages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<TaskLine>,
+    /// For about how many milliseconds a live move has paused its guest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_ms: Option<u64>,
     /// Absent while it runs. For a task that a crash interrupted, this is when its node started again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,

@@ -239,6 +239,7 @@ pub(crate) mod tests {
                 stays: None,
                 fetching: None,
                 boot_warning: None,
+                deletion_is_final: None,
                 restarts: 0,
                 agent: None,
                 cpu_percent: Some(12),

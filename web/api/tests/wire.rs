@@ -349,6 +349,7 @@ fn event_json_is_stable() {
     );
     let status = VmStatus {
         boot_warning: None,
+        deletion_is_final: None,
         state: VmState::Failed,
         migration: None,
         home: None,
@@ -434,6 +435,7 @@ fn event_json_is_stable() {
 fn placement_json_is_stable() {
     let preview = PlacementPreview {
         placement: Placement {
+            tie: false,
             node: node_name("n2"),
             reason: "most free memory of 3".to_owned(),
             rejected: vec![NodeEvidence { node: node_name("n1"), reason: "cordoned".to_owned() }],

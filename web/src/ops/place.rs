@@ -43,6 +43,7 @@ pub(crate) fn wire(decision: &Decision) -> Placement {
     let evidence =
         |(node, why): &(_, NodeRejection)| NodeEvidence { node: Clone::clone(node), reason: why.to_string() };
     Placement {
+        tie: decision.is_tie,
         node: decision.name.clone(),
         reason: decision.reason.clone(),
         rejected: decision.rejected.iter().filter(|(_, why)| *why != NodeRejection::NotAsked).map(evidence).collect(),

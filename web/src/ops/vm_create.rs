@@ -376,6 +376,6 @@ async fn replayed(
 ) -> Result<Done<VmCreated>, Failure> {
     let node = owner_name(app, &done.value).await?;
     let reason = "placed by an earlier request with the same key".to_owned();
-    let placement = Placement { node: node.clone(), reason, rejected: Vec::new() };
+    let placement = Placement { tie: false, node: node.clone(), reason, rejected: Vec::new() };
     Ok(done.map(|vm| VmCreated { vm: view::vm(&vm, node, observed), placement, warnings }))
 }

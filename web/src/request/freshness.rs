@@ -40,7 +40,6 @@ pub(crate) async fn layer(State(app): State<App>, request: Request, next: Next) 
     // Unauthenticated callers must not learn the applied index from the response time.
     let known = request.extensions().get::<crate::caller::Caller>().is_some();
     let is_change = !request.method().is_safe();
-    let is_dry_run = request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "dry_run=true"));
     let mut response = match if known { meet(&app, demand).await } else { Ok(()) } {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
@@ -53,7 +52,7 @@ pub(crate) async fn layer(State(app): State<App>, request: Request, next: Next) 
         app.consensus.wait_applied(index, CATCH_UP).await;
     }
     if known {
-        add_headers(&app, response.headers_mut(), is_dry_run);
+        add_headers(&app, response.headers_mut());
     }
     response
 }
@@ -95,7 +94,7 @@ async fn meet(app: &App, demand: Demand) -> Result<(), Failure> {
     Ok(())
 }
 
-fn add_headers(app: &App, headers: &mut HeaderMap, is_dry_run: bool) {
+fn add_headers(app: &App, headers: &mut HeaderMap) {
     let status = app.consensus.status().borrow().clone();
     let applied = app.consensus.applied().borrow().index;
     let observed = app.observed();
@@ -107,9 +106,8 @@ fn add_headers(app: &App, headers: &mut HeaderMap, is_dry_run: bool) {
     if let Some(word) = stale {
         headers.insert(STALE, HeaderValue::from_static(word.as_str()));
     }
-    // Clients take any warning about a planned delete to mean that it is final. A forwarded answer may have it already.
-    if !is_dry_run
-        && let Some(warning) = takeover::warning(app.node, &observed)
+    // A forwarded answer may have it already.
+    if let Some(warning) = takeover::warning(app.node, &observed)
         && headers.get_all(WARNING).iter().all(|given| given != warning)
     {
         headers.append(WARNING, HeaderValue::from_static(warning));

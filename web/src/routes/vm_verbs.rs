@@ -96,8 +96,9 @@ pub(super) async fn delete(
         return Err(Failure::NotAllowed { needed: Role::Admin, role: caller.role });
     }
     if query.dry_run {
-        let vm = vm_change::preview_delete(&app, &caller.scope, name, expect, query.now || query.disks).await?;
+        let mut vm = vm_change::preview_delete(&app, &caller.scope, name, expect, query.now || query.disks).await?;
         let warning = vm_change::why_final(&app, &vm).await?.filter(|_| !query.now);
+        vm.status.deletion_is_final = Some(query.now || query.disks || warning.is_some());
         return Ok(with_warning(warning, vm_unchanged(vm)));
     }
     let author = caller.author(key);

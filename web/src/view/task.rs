@@ -64,12 +64,13 @@ fn download(app: &App, claim: Claim) -> Record {
         started_at: claim.since,
         log: Vec::new(),
         end: None,
+        paused_ms: None,
     }
 }
 
 /// None if the task is outside the scope.
 fn shown(view: &View<'_>, scope: &Scope, node: String, record: Record) -> Result<Option<Task>, ReadError> {
-    let Record { id, kind, object, detail, by, started_at, progress, log, end } = record;
+    let Record { id, kind, object, detail, by, started_at, progress, log, end, paused_ms } = record;
     let (object, is_visible) = match object {
         Object::Vm(id) => match view.vm(id)? {
             Some(vm) => (format!("vm/{}", vm.name), scope.has(&vm.spec.labels)),
@@ -95,6 +96,7 @@ fn shown(view: &View<'_>, scope: &Scope, node: String, record: Record) -> Result
         done: progress.map(|progress| progress.done),
         total: progress.and_then(|progress| progress.total),
         log: log.into_iter().map(|(at, text)| TaskLine { at: at.into(), text }).collect(),
+        paused_ms,
         ended_at: end.as_ref().map(|end| end.at.into()),
         result: end.as_ref().map(|end| end.outcome.name().to_owned()),
         error: end.and_then(|end| if let Outcome::Failed(error) = end.outcome { Some(error) } else { None }),

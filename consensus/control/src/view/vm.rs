@@ -147,6 +147,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         changes: Vec::new(),
         fetching: None,
         boot_warning: None,
+        deletion_is_final: None,
         doing: None,
         held: None,
         ahead: None,

@@ -33,8 +33,12 @@ fn example() -> Plan {
     let origin = Origin { file: "a.yaml".to_owned(), line: 1 };
     let template = WantedTemplate { origin, name: "debian-12".parse().unwrap(), image };
     let new = wanted("template: debian-12\nmemory: 4G\ncpus: 2\ndisks: {data: 20G}\nrunning: false\n");
-    let placement =
-        Placement { node: "n2".parse().unwrap(), reason: "most free memory of 3".to_owned(), rejected: Vec::new() };
+    let placement = Placement {
+        tie: false,
+        node: "n2".parse().unwrap(),
+        reason: "most free memory of 3".to_owned(),
+        rejected: Vec::new(),
+    };
     let refused = compare::compare(&document("template: ubuntu-24.04\ncpus: 4\n"), &laden());
     let cannot = Action::Cannot { fields: refused.fields, why: refused.cannot, exit: Exit::Conflict };
     let text = "#cloud-config\npassword: hunter2\n";

@@ -93,7 +93,8 @@ pub(crate) enum Delivery {
 pub(crate) fn explain(error: &JobError, other: &NodeName) -> String {
     match error {
         JobError::Volume(VolumeError::Target(_)) => format!("on {other}: {error}"),
-        _ => chain(error).replacen("the other node", other.as_str(), 1),
+        JobError::Volume(VolumeError::Link(cause)) => format!("the connection to {other} broke: {}", chain(cause)),
+        _ => chain(error),
     }
 }
 

@@ -204,7 +204,9 @@ impl Migrator {
         if let (Ok(recording), Some(paused)) = (&recorded, paused)
             && resumes
         {
-            run.job.task.log(format!("the guest was paused for about {} ms", (paused + *recording).as_millis()));
+            let millis = u64::try_from((paused + *recording).as_millis()).unwrap_or(u64::MAX);
+            run.job.task.set_paused_ms(millis);
+            run.job.task.log(format!("the guest was paused for about {millis} ms"));
         }
         if let Some(note) = self.jobs.moves.of(vm).filter(|note| recorded.is_err() && !note.has_left)
             && migration.mode == Mode::Live

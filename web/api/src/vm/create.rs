@@ -197,6 +197,9 @@ pub struct Placement {
     pub node: NodeName,
     /// Why this node was chosen: `most free memory of 3`.
     pub reason: String,
+    /// Whether another node is just as good.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tie: bool,
     /// The nodes that could not take it, each with its reason.
     pub rejected: Vec<NodeEvidence>,
 }

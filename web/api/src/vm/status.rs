@@ -32,6 +32,9 @@ pub struct VmStatus {
     /// Why its running guest cannot start from its CD. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_warning: Option<String>,
+    /// Only in the dry run of a deletion: true if it could not be undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_is_final: Option<bool>,
     /// What its owner is currently doing for the VM. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doing: Option<String>,

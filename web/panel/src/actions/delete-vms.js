@@ -43,10 +43,15 @@ async function checkDeletions(vms) {
   const waiting = checks.filter((_, index) => !vms[index].protected).values();
   async function work() {
     for (const check of waiting) {
-      const onWarning = (/** @type {string} */ warning) => Object.assign(check, { warning });
-      await send("DELETE", `/vms/${check.id}?dry_run=true`, undefined, { onWarning }).catch(() => {
+      let warning = "";
+      const onWarning = (/** @type {string} */ text) => (warning = text);
+      try {
+        /** @type {Vm} */
+        const planned = await send("DELETE", `/vms/${check.id}?dry_run=true`, undefined, { onWarning });
+        if (planned.status.deletion_is_final) check.warning = warning;
+      } catch {
         check.hasFailed = true;
-      });
+      }
     }
   }
   await Promise.all(Array.from({ length: CHECKS_AT_ONCE }, work));

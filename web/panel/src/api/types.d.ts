@@ -83,7 +83,7 @@ declare namespace Api {
   type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };
   type PendingChange = { "field": string; "now": string; "wanted": string; "why": string };
   type Phase = ("live" | "deleting");
-  type Placement = { "node": string; "reason": string; "rejected": NodeEvidence[] };
+  type Placement = { "node": string; "reason": string; "rejected": NodeEvidence[]; "tie"?: boolean };
   type PlacementPreview = { "disk": number; "placement": Placement; "template": TemplateRef; "warnings"?: string[] };
   type PlanPart = { "lines": string[]; "title": string };
   type Pool = { "allocated": number; "capacity": number; "free"?: number; "health": string; "kind": string; "name": string; "size"?: number };
@@ -108,7 +108,7 @@ declare namespace Api {
   type Snapshot = { "complete": boolean; "created_at": Time; "disks": Disk[]; "expires_at"?: Time; "frozen": boolean; "kind": string; "live": boolean; "name": string; "note"?: string; "size"?: number };
   type StateDigest = { "digest": string; "index": number };
   type Subject = ({ "kind": "cluster" } | { "id": string; "kind": "node"; "name": string } | { "id": string; "kind": "vm"; "name": string } | { "kind": "template"; "name": string } | { "id": string; "kind": "token" } | { "kind": "peer"; "name": string });
-  type Task = { "detail": string; "done"?: number; "ended_at"?: Time; "error"?: string; "id": string; "kind": string; "log"?: TaskLine[]; "node": string; "object": string; "result"?: string; "started_at": Time; "started_by"?: string; "total"?: number };
+  type Task = { "detail": string; "done"?: number; "ended_at"?: Time; "error"?: string; "id": string; "kind": string; "log"?: TaskLine[]; "node": string; "object": string; "paused_ms"?: number; "result"?: string; "started_at": Time; "started_by"?: string; "total"?: number };
   type TaskLine = { "at": Time; "text": string };
   type Template = { "keep"?: number; "manual_refresh"?: boolean; "name": string; "upstream"?: string; "versions": TemplateVersion[] };
   type TemplateAdd = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "os"?: string; "sha256"?: string; "sha512"?: string; "sums"?: string; "url": string; "user"?: string };
@@ -133,7 +133,7 @@ declare namespace Api {
   type VmRename = { "name": string };
   type VmSetting = { "choices": string[]; "default": unknown; "help": string; "name": string; "since": number; "waits": boolean };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
-  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
+  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "deletion_is_final"?: boolean; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
   type VmUpdate = { "autostart"?: boolean; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "devices"?: string; "disk"?: number; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: string; "failover"?: string; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "nested"?: boolean; "net_rate"?: string; "node_labels"?: string; "os"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "secure_boot"?: boolean; "spread"?: string; "start_after"?: string; "time_zone"?: string; "tpm"?: boolean; "video_memory"?: string; "vlans"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
   type VmUpdatePreview = { "changes": Change[]; "vm": Vm };

@@ -198,7 +198,7 @@ export default view(html, (life) => {
         .join("; "),
     warnings: () => (check.value?.warnings ?? []).filter((warning) => !isAboutUserData(warning)),
     placementReason: () =>
-      sentence(check.value?.placement.reason.replace(/first by name.*/, "no other node fits better") ?? ""),
+      check.value?.placement.tie ? "No other node fits better." : sentence(check.value?.placement.reason ?? ""),
     candidates: () => candidates(check.value?.placement),
     command: () => preview((vm) => asCommand(vm, number())),
     file: () => preview((vm) => asFile(Object.assign(vm, { name: vm.name ?? "my-vm" }))),
