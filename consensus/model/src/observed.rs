@@ -102,7 +102,7 @@ pub struct ObservedError(String);
 /// How the owner has detected a guest since its last start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sighting {
+pub enum SeenBy {
     /// It took a DHCP lease for its address.
     Lease,
     /// It answered for its address on the link (ARP).
@@ -113,13 +113,16 @@ pub enum Sighting {
     Metadata,
 }
 
-impl Letter for Sighting {
+/// The name under which `waifud-api` has released it.
+pub use SeenBy as Sighting;
+
+impl Letter for SeenBy {
     const ALL: &'static [(Self, char)] =
         &[(Self::Lease, 'l'), (Self::Arp, 'a'), (Self::Agent, 'g'), (Self::Metadata, 'm')];
 }
 
 /// The ways in which a guest was detected.
-pub type Sightings = LetterSet<Sighting>;
+pub type SeenBySet = LetterSet<SeenBy>;
 
 /// A pending change: a part of a VM's record that the running guest takes up only at its next start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -149,7 +152,7 @@ impl Letter for Waiting {
     ];
 }
 
-/// The letter of [`VmObservation::cloud_init_done`]. It is written among those of [`Sightings`], because older nodes
+/// The letter of [`VmObservation::cloud_init_done`]. It is written among those of [`SeenBySet`], because older nodes
 /// ignore unknown letters there. They would refuse the whole observation if it had a field of its own.
 const DONE: &str = "d";
 /// The letter of [`VmObservation::unseen`], written in the same place for the same reason.
@@ -167,7 +170,7 @@ pub struct VmObservation {
     /// Since when, by the owner's clock.
     pub since: Timestamp,
     /// How the guest was detected since its last start.
-    pub sightings: Sightings,
+    pub seen_by: SeenBySet,
     /// The guest has reported that cloud-init finished, in the current life of the VM. A restart does not begin a new
     /// life.
     pub cloud_init_done: bool,
@@ -184,7 +187,7 @@ impl VmObservation {
             state,
             generation,
             since,
-            sightings: Sightings::NONE,
+            seen_by: SeenBySet::NONE,
             cloud_init_done: false,
             unseen: false,
             waits: Waits::NONE,
@@ -204,7 +207,7 @@ impl fmt::Display for VmObservation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let done = if self.cloud_init_done { DONE } else { "" };
         let unseen = if self.unseen { UNSEEN } else { "" };
-        write!(f, "{} {} {} {}{done}{unseen} {}", self.state, self.generation, self.since.0, self.sightings, self.waits)
+        write!(f, "{} {} {} {}{done}{unseen} {}", self.state, self.generation, self.since.0, self.seen_by, self.waits)
     }
 }
 
@@ -218,10 +221,10 @@ impl FromStr for VmObservation {
         let state = word()?.parse()?;
         let generation = Generation(word()?.parse().map_err(|_| refuse())?);
         let since = Timestamp(word()?.parse().map_err(|_| refuse())?);
-        let sightings = word()?;
-        let (cloud_init_done, unseen) = (sightings.contains(DONE), sightings.contains(UNSEEN));
-        let (sightings, waits) = (sightings.parse()?, word()?.parse()?);
-        let observation = Self { state, generation, since, sightings, cloud_init_done, unseen, waits };
+        let seen_by = word()?;
+        let (cloud_init_done, unseen) = (seen_by.contains(DONE), seen_by.contains(UNSEEN));
+        let (seen_by, waits) = (seen_by.parse()?, word()?.parse()?);
+        let observation = Self { state, generation, since, seen_by, cloud_init_done, unseen, waits };
         if words.next().is_some() { Err(refuse()) } else { Ok(observation) }
     }
 }
@@ -237,14 +240,14 @@ mod tests {
 
     #[test]
     fn observations_are_short_and_round_trip() {
-        let sightings: Sightings = Sighting::ALL.iter().map(|(one, _)| *one).collect();
+        let seen_by: SeenBySet = SeenBy::ALL.iter().map(|(one, _)| *one).collect();
         let waits: Waits = Waiting::ALL.iter().map(|(one, _)| *one).collect();
-        assert_eq!((sightings.iter().count(), waits.iter().count()), (Sighting::ALL.len(), Waiting::ALL.len()));
-        assert!(Sighting::ALL.iter().all(|(_, letter)| !DONE.contains(*letter) && !UNSEEN.contains(*letter)));
+        assert_eq!((seen_by.iter().count(), waits.iter().count()), (SeenBy::ALL.len(), Waiting::ALL.len()));
+        assert!(SeenBy::ALL.iter().all(|(_, letter)| !DONE.contains(*letter) && !UNSEEN.contains(*letter)));
         // The timestamp is in the year 2286.
         let (generation, since) = (Generation(u64::MAX), Timestamp(9_999_999_999_999));
         for ((state, word), set) in STATES.into_iter().flat_map(|state| [(state, false), (state, true)]) {
-            let seen = VmObservation { state, generation, since, sightings, cloud_init_done: set, unseen: set, waits };
+            let seen = VmObservation { state, generation, since, seen_by, cloud_init_done: set, unseen: set, waits };
             let text = seen.to_string();
             assert!(text.len() <= 64 && text.starts_with(word), "{text}");
             assert_eq!(text.parse(), Ok(seen));
@@ -262,8 +265,8 @@ mod tests {
         ] {
             assert!(bad.parse::<VmObservation>().is_err(), "{bad}");
         }
-        assert_eq!("lz".parse(), Ok(Sightings::NONE.and(Sighting::Lease)), "z is a newer version's");
-        assert_eq!(Sightings::NONE.to_string().parse(), Ok(Sightings::NONE));
+        assert_eq!("lz".parse(), Ok(SeenBySet::NONE.and(SeenBy::Lease)), "z is a newer version's");
+        assert_eq!(SeenBySet::NONE.to_string().parse(), Ok(SeenBySet::NONE));
         let done = VmObservation {
             cloud_init_done: true,
             ..VmObservation::new(VmState::Running, Generation(1), Timestamp(2))

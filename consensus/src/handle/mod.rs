@@ -159,8 +159,8 @@ impl Handle {
         self.inner.status.clone()
     }
 
-    /// Builds a snapshot now, regardless of the [rule](crate::config::SnapshotRule). Only tests and simulations need
-    /// this.
+    /// Asks for a snapshot, regardless of the [rule](crate::config::SnapshotRule). None is built if the disk lacks room, or
+    /// during the pause after the last one, which grows with the state. Only tests and simulations need this.
     pub async fn snapshot_now(&self) -> Result<(), Stopped> {
         self.inner.raft.trigger().snapshot().await.map_err(|fatal| Stopped(self.why(&fatal)))
     }

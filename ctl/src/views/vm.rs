@@ -8,7 +8,7 @@ use waifud_api::{
     vm::{PendingChange, Vm},
 };
 use waifud_model::{
-    observed::{Sighting, VmState},
+    observed::{SeenBy, VmState},
     vm::{Desired, Phase},
 };
 
@@ -137,21 +137,21 @@ fn status(vm: &Vm, style: &Style) -> Cell {
 }
 
 /// How the guest was seen, as the API spells it.
-const fn word(one: Sighting) -> &'static str {
+const fn word(one: SeenBy) -> &'static str {
     match one {
-        Sighting::Lease => "lease",
-        Sighting::Arp => "arp",
-        Sighting::Agent => "agent",
-        Sighting::Metadata => "metadata",
+        SeenBy::Lease => "lease",
+        SeenBy::Arp => "arp",
+        SeenBy::Agent => "agent",
+        SeenBy::Metadata => "metadata",
     }
 }
 
 fn address(vm: &Vm) -> String {
     let seen = vm.status.met.iter().map(|one| match one {
-        Sighting::Lease => "DHCP lease",
-        Sighting::Arp => "ARP",
-        Sighting::Agent => "guest agent",
-        Sighting::Metadata => "metadata",
+        SeenBy::Lease => "DHCP lease",
+        SeenBy::Arp => "ARP",
+        SeenBy::Agent => "guest agent",
+        SeenBy::Metadata => "metadata",
     });
     let seen: Vec<_> = seen.collect();
     let seen = match seen.as_slice() {

@@ -4,7 +4,7 @@ use super::Goal;
 use waifud_api::vm::Vm;
 use waifud_model::{
     ids::Generation,
-    observed::{Sighting, VmState},
+    observed::{SeenBy, VmState},
     vm::{Desired, Phase, RestartPolicy},
 };
 
@@ -59,7 +59,7 @@ pub(super) fn verdict(goal: Goal, before: (Desired, Generation), vm: &Vm) -> Ver
             Verdict::Reached
         }
         (Goal::MetadataFetched, VmState::Running)
-            if !vm.status.pending && vm.status.met.contains(&Sighting::Metadata) =>
+            if !vm.status.pending && vm.status.met.contains(&SeenBy::Metadata) =>
         {
             Verdict::Reached
         }

@@ -110,9 +110,8 @@ fn cpu(model: &CpuModel, is_nested: bool) -> (Option<&str>, Vec<CpuFeature>) {
         // QEMU takes the parts of Intel's virtualisation, such as EPT, from the model, and that of a baseline has none.
         Some(_) if is_nested => return (None, Vec::new()),
         Some(baseline) => baseline,
-        None => {
-            return (model.named(), ["vmx", "svm"].into_iter().filter(|_| is_nested).map(all("optional")).collect());
-        }
+        None if is_nested => return (model.named(), ["vmx", "svm"].map(all("optional")).into()),
+        None => return (model.named(), Vec::new()),
     };
     // libvirt's model has AMD's virtualisation, which Intel's CPUs lack.
     let mut features = vec![CpuFeature { policy: "disable", name: "svm" }];

@@ -73,7 +73,7 @@ pub use tailscale::{Advertised, SOCKET as TAILSCALE_SOCKET, Tailscale, Tailscale
 use ipnet::Ipv4Net;
 use std::{fmt::Debug, io, net::Ipv4Addr, path::PathBuf, time::Duration};
 use waifud_macros::async_trait;
-use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
+use waifud_model::{ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reservation {
@@ -92,7 +92,7 @@ impl Reservation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SeenGuest {
     pub ip: Ipv4Addr,
-    pub by: Sighting,
+    pub by: SeenBy,
     /// When it was last seen, by this host's clock.
     pub at: Timestamp,
 }

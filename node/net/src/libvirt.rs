@@ -39,7 +39,7 @@ use virt::{
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_common::mutex::lock;
 use waifud_macros::async_trait;
-use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
+use waifud_model::{ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
 
 /// The lease time if the network does not define one: dnsmasq's default of one hour.
 const LEASE_S: u64 = 60 * 60;
@@ -340,7 +340,7 @@ impl GuestNetwork for LibvirtNetwork {
         });
         let leased = leases.await?.into_iter().filter_map(|lease| {
             let taken = u64::try_from(lease.ends).ok()?.saturating_sub(LEASE_S).saturating_mul(1000);
-            Some(SeenGuest { ip: lease.ip?, by: Sighting::Lease, at: Timestamp(taken) })
+            Some(SeenGuest { ip: lease.ip?, by: SeenBy::Lease, at: Timestamp(taken) })
         });
         let mut seen_guests: Vec<SeenGuest> = leased.collect();
         seen_guests.extend(neighbours::seen_guests(&self.firewall.layout.bridge, SystemClock.now()).await?);

@@ -10,7 +10,7 @@ use rtnetlink::{
     },
 };
 use std::net::Ipv4Addr;
-use waifud_model::{observed::Sighting, time::Timestamp};
+use waifud_model::{observed::SeenBy, time::Timestamp};
 
 /// The unit of the ages in the neighbour table, in milliseconds. It is fixed, whatever the rate of the kernel's own
 /// clock (`USER_HZ`).
@@ -63,7 +63,7 @@ fn seen(neighbour: &NeighbourMessage, now: Timestamp) -> Option<SeenGuest> {
             _ => {}
         }
     }
-    Some(SeenGuest { ip: ip?, by: Sighting::Arp, at: Timestamp(now.0.saturating_sub(ago?)) })
+    Some(SeenGuest { ip: ip?, by: SeenBy::Arp, at: Timestamp(now.0.saturating_sub(ago?)) })
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
             message
         };
         let seen_guests = seen(&neighbour(NeighbourState::Stale), Timestamp(10_000));
-        assert_eq!(seen_guests, Some(SeenGuest { ip: [10, 77, 1, 2].into(), by: Sighting::Arp, at: Timestamp(8_000) }));
+        assert_eq!(seen_guests, Some(SeenGuest { ip: [10, 77, 1, 2].into(), by: SeenBy::Arp, at: Timestamp(8_000) }));
         assert_eq!(seen(&neighbour(NeighbourState::Failed), Timestamp(10_000)), None);
         assert_eq!(seen(&neighbour(NeighbourState::Incomplete), Timestamp(10_000)), None);
     }

@@ -82,7 +82,7 @@ enum_schema!(
 );
 enum_schema!(
     /// [`waifud_model::observed::Sighting`].
-    Sighting = waifud_model::observed::Sighting { Lease, Arp, Agent, Metadata }
+    Sighting = waifud_model::observed::SeenBy { Lease, Arp, Agent, Metadata }
 );
 enum_schema!(
     /// [`waifud_model::node::Arch`].

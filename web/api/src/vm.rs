@@ -212,7 +212,7 @@ pub(crate) mod tests {
     use super::*;
     use expect_test::expect;
     use waifud_model::{
-        observed::{Sighting, VmState},
+        observed::{SeenBy, VmState},
         time::Timestamp,
         vm::RestartPolicy,
     };
@@ -244,7 +244,7 @@ pub(crate) mod tests {
                 agent: None,
                 cpu_percent: Some(12),
                 memory_used: Some(ByteSize::mib(3_174)),
-                met: vec![Sighting::Lease, Sighting::Metadata],
+                met: vec![SeenBy::Lease, SeenBy::Metadata],
                 unseen: false,
                 cloud_init_done: true,
                 silent: None,

@@ -21,7 +21,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use http::{HeaderMap, Method, StatusCode};
-use std::time::Duration;
+use std::{str::FromStr, time::Duration};
 use waifud_api::{
     doctor::{Check, Finding, NodeReport, Verdict},
     paths,
@@ -65,7 +65,7 @@ pub(super) async fn report(
 pub(super) async fn acknowledge(
     Admin(caller): Admin,
     request: OwnerRequest,
-    Pair((name, check)): Pair<NodeName, String>,
+    Pair((name, check)): Pair<NodeName, CheckName>,
     _: Keyed,
 ) -> Result<Response, Failure> {
     let who = caller.clone();
@@ -73,11 +73,11 @@ pub(super) async fn acknowledge(
         let me = app.node;
         let record = app.consensus.read(move |view| view.node(me)).await?.ok_or(ControlError::Removed)?;
         let mut found = examine(&app, &who, &record).await?;
-        found.retain(|finding| finding.verdict == Verdict::Warning && finding.name() == check);
+        found.retain(|finding| finding.verdict == Verdict::Warning && finding.name() == check.0);
         if found.is_empty() {
             return Err(ControlError::Field { field: "check", why: format!("{} has no such warning", app.name) }.into());
         }
-        replace(&app, &check, found).await
+        replace(&app, &check.0, found).await
     };
     request.answer_on(&caller, Some(name), work).await
 }
@@ -88,13 +88,21 @@ pub(super) async fn acknowledge(
 pub(super) async fn unacknowledge(
     Admin(caller): Admin,
     request: OwnerRequest,
-    Pair((name, check)): Pair<NodeName, String>,
+    Pair((name, check)): Pair<NodeName, CheckName>,
     _: Keyed,
 ) -> Result<Response, Failure> {
-    if check.contains(',') {
-        return Err(ControlError::Field { field: "check", why: "must name one check".to_owned() }.into());
+    request.answer_on(&caller, Some(name), async move |app| replace(&app, &check.0, Vec::new()).await).await
+}
+
+/// The name of one check. Any other is allowed too, because a newer node may have it.
+pub(super) struct CheckName(String);
+
+impl FromStr for CheckName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.contains(',') { Err("check: must name one check") } else { Ok(Self(text.to_owned())) }
     }
-    request.answer_on(&caller, Some(name), async move |app| replace(&app, &check, Vec::new()).await).await
 }
 
 /// Makes these findings the acknowledged ones of a check.

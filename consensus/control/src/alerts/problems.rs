@@ -159,7 +159,12 @@ impl Examination<'_> {
             let room = self.control.backups.room(&target).await;
             let subject = format!("the backup target {} is almost full", target.name);
             let body = "When it is full, backups fail. Keep fewer of them, or enlarge the file system.";
-            self.note(Rule("target_full", Judge::Leader, target.name.as_str(), 10), room.map(is_tight), subject, body);
+            self.note(
+                Rule("target_full", Judge::Leader, target.name.as_str(), 10),
+                room.map(|(free, size)| is_tight(free, size)),
+                subject,
+                body,
+            );
         }
         Ok(())
     }
@@ -195,7 +200,7 @@ impl Examination<'_> {
         for DiskSpace { directory, free, size } in &readings.disks {
             let body = format!("{free} of {size} are free. When it is full, guests that write are paused.");
             let subject = format!("{directory} on {name} is almost full");
-            self.note(Rule("disk_full", me, directory, 10), Some(is_tight((*free, *size))), subject, &body);
+            self.note(Rule("disk_full", me, directory, 10), Some(is_tight(*free, *size)), subject, &body);
         }
         for (pool, reading) in control.observer.pools(control.node) {
             let subject = format!("pool {pool} on {name} is {}", reading.health);
@@ -279,6 +284,6 @@ impl Examination<'_> {
     }
 }
 
-fn is_tight((free, size): (ByteSize, ByteSize)) -> bool {
+fn is_tight(free: ByteSize, size: ByteSize) -> bool {
     free.as_bytes() < size.as_bytes() / 10
 }

@@ -128,9 +128,9 @@ mod tests {
                 watch = Watch::default();
                 continue;
             }
-            let problems = (0..count).filter(|_| sign == '!').map(problem).collect();
-            let found =
-                Found { problems, judged: open.keys().filter(|_| sign != '?').cloned().collect(), has_quorum: true };
+            let problems = if sign == '!' { (0..count).map(problem).collect() } else { Default::default() };
+            let judged = if sign == '?' { Default::default() } else { open.keys().cloned().collect() };
+            let found = Found { problems, judged, has_quorum: true };
             let (changes, notices) = watch.look(&found, &open, Timestamp(minute * 60_000));
             for change in changes {
                 let after = change.after(open.remove(&change.alert().key()));

@@ -78,7 +78,8 @@ fn image(image: &ImageRef) -> TemplateRef {
 }
 
 fn hardware(hardware: &Hardware) -> WireHardware {
-    let pooled = hardware.disks.iter().filter(|_| !hardware.pool.is_default() || !hardware.disk_pools.is_empty());
+    let names_pools = !hardware.pool.is_default() || !hardware.disk_pools.is_empty();
+    let pooled = if names_pools { hardware.disks.iter() } else { [].iter() };
     vm_value! {
         WireHardware {
             memory_max: hardware.memory_max,
@@ -159,7 +160,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         agent: None,
         cpu_percent: usage.cpu,
         memory_used: usage.memory,
-        met: report.map(|report| report.sightings.iter().collect()).unwrap_or_default(),
+        met: report.map(|report| report.seen_by.iter().collect()).unwrap_or_default(),
         lan_addresses: of_running.and_then(|owner| owner.lan.get(&vm.id)).cloned().unwrap_or_default(),
         unseen: runs && report.is_some_and(|report| report.unseen),
         // A report about an older generation may be from before the VM was recreated.

@@ -161,8 +161,9 @@ impl FakeAgent {
     fn status(&mut self, pid: i64) -> Result<Value, AgentError> {
         let process = self.processes.get_mut(&pid).ok_or_else(|| refused("there is no such process"))?;
         let ended = process.child.try_wait().map_err(refused)?;
-        let Some(status) = ended.filter(|_| process.errors.is_finished()) else {
-            return Ok(json!({ "exited": false }));
+        let status = match ended {
+            Some(status) if process.errors.is_finished() => status,
+            _ => return Ok(json!({ "exited": false })),
         };
         let output = self.processes.remove(&pid).and_then(|process| process.errors.join().ok());
         let output = output.transpose().map_err(refused)?;

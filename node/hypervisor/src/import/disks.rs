@@ -66,8 +66,11 @@ pub(super) fn read(domain: &ForeignDomain, details: &DomainDetails, spec: &mut V
             Err(why) => found.obstacles.push(format!("its disk {} {why}", target(disk))),
         }
     }
+    if kept.len() != disks.len() {
+        return;
+    }
     let mut kept = kept.into_iter();
-    let Some(root) = kept.next().filter(|_| kept.len() + 1 == disks.len()) else { return };
+    let Some(root) = kept.next() else { return };
     if let Some(serial) = disks[0].text("serial") {
         found.losses.push(format!("the serial number {serial} of its root disk"));
     }

@@ -26,7 +26,7 @@ impl PlainDomain {
 
     /// waifud's own definition without everything that needs waifud. `unique` distinguishes its files from those of other
     /// domains that have had this name. Its card in the cluster's network moves to [`Self::NETWORK`] or is removed.
-    pub fn of_own(mut xml: Element, (name, uuid): (&str, Uuid), unique: &str, keeps_card: bool) -> Self {
+    pub fn of_own(mut xml: Element, name: &str, uuid: Uuid, unique: &str, keeps_card: bool) -> Self {
         xml.remove(&["title", "metadata", "sysinfo", "qemu:commandline"]);
         xml.set_text("name", name);
         xml.set_text("uuid", &uuid.to_string());

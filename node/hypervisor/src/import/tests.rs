@@ -114,7 +114,7 @@ fn original_definition_returns_with_only_moved_disks_changed() {
 fn own_definition_loses_everything_of_waifud() {
     let own = Element::parse(include_str!("../xml/goldens/equipped.xml")).unwrap();
     let places = ["a", "b", "c"].map(|name| Place { path: format!("/{name}"), is_from_pool: true });
-    let plain = PlainDomain::of_own(own, ("web", uuid::Uuid::max()), "web-1", true).with_disks(&places).unwrap().0;
+    let plain = PlainDomain::of_own(own, "web", uuid::Uuid::max(), "web-1", true).with_disks(&places).unwrap().0;
     let text = plain.to_string();
     for remnant in ["waifud", "ec22", "/volumes", "/images", "filterref", "smbios"] {
         assert!(!text.contains(remnant), "{remnant}: {text}");

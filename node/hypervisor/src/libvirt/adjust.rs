@@ -242,9 +242,9 @@ impl Subject<'_> {
     /// Distinguishes changes that the guest cannot apply from errors of libvirt.
     fn explain(&self, error: &Error) -> HypervisorError {
         let off = self.session.active(WHAT, self.vm).is_ok_and(|active| active.is_none());
-        match not_live(error).filter(|_| !off) {
-            Some(why) => HypervisorError::NotLive { vm: self.vm, what: self.what, why },
-            None => refused(WHAT, self.vm, error),
+        match not_live(error) {
+            Some(why) if !off => HypervisorError::NotLive { vm: self.vm, what: self.what, why },
+            _ => refused(WHAT, self.vm, error),
         }
     }
 }

@@ -81,7 +81,10 @@ struct Guest {
 impl Guest {
     fn find(session: &Session, vm: VmId) -> Result<Option<Self>> {
         // The mock driver opens no files.
-        let Some(handle) = session.active(WHAT, vm)?.filter(|_| !session.mock) else { return Ok(None) };
+        if session.mock {
+            return Ok(None);
+        }
+        let Some(handle) = session.active(WHAT, vm)? else { return Ok(None) };
         let xml = handle.xml_desc(0).map_err(|error| refused(WHAT, vm, &error))?;
         let domain: Domain = quick_xml::de::from_str(&xml).map_err(|error| cannot(vm, error))?;
         let confined = domain.seclabel.iter().find(|label| label.model == "apparmor");
@@ -226,6 +229,6 @@ impl Libvirt {
         work: impl FnOnce(&Guest) -> Result<T> + Send + 'static,
     ) -> Result<Option<T>> {
         let work = move |session: &Session| Guest::find(session, vm)?.as_ref().map(work).transpose();
-        self.on((vm, "disks"), "change the disks of a guest", work).await
+        self.on(vm, "disks", "change the disks of a guest", work).await
     }
 }

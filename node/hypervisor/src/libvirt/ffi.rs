@@ -114,7 +114,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         // Deregistering sends a request to libvirtd; on a dead connection it would only add an error.
-        let deregister = self.lifecycle.take().filter(|_| self.is_alive());
+        let deregister = if self.is_alive() { self.lifecycle.take() } else { None };
         // SAFETY: the pointer is the open connection's, and it is given up last. The close callback holds a reference to
         // the connection of its own, so it has to go first or the connection would never be freed.
         let closed = unsafe {

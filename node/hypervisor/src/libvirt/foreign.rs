@@ -76,7 +76,7 @@ impl Session {
         };
         let xml = Element::parse(&xml).map_err(|source| HypervisorError::Failed { what: "read a network", source })?;
         let is_plain = ["virtualport", "vlan"].iter().all(|name| xml.find(name).is_none());
-        Ok(xml.get("bridge@name").filter(|_| is_plain).map(str::to_owned))
+        Ok(if is_plain { xml.get("bridge@name").map(str::to_owned) } else { None })
     }
 
     fn details(&self, uuid: Uuid) -> Result<DomainDetails> {

@@ -163,7 +163,7 @@ struct SourceAttributes {
 
 impl From<SourceAttributes> for Source {
     fn from(SourceAttributes { file, protocol, name }: SourceAttributes) -> Self {
-        Self { file: file.or(name.filter(|_| protocol.as_deref() == Some("rbd")).as_deref().map(ceph_path)) }
+        Self { file: if protocol.as_deref() == Some("rbd") { file.or(name.as_deref().map(ceph_path)) } else { file } }
     }
 }
 
@@ -278,7 +278,7 @@ impl Description {
     /// The disks that waifud manages, the root disk first, each with its slot; none for the root disk.
     pub(super) fn disks(&self) -> Vec<(Option<u8>, &DiskDevice)> {
         let bus = self.disk_bus();
-        let place = |disk: &DiskDevice| disk_place(bus, &disk.target.dev).filter(|_| !disk.is_drive());
+        let place = |disk: &DiskDevice| if disk.is_drive() { None } else { disk_place(bus, &disk.target.dev) };
         let mut disks: Vec<_> = self.devices.disk.iter().filter_map(|disk| Some((place(disk)?, disk))).collect();
         disks.sort_by_key(|(slot, _)| *slot);
         disks

@@ -76,7 +76,7 @@ fn cannot(vm: VmId, why: impl ToString) -> HypervisorError {
 /// The path in the child of a device with this name.
 fn path_in(device: &Element, name: &str) -> Option<PathBuf> {
     let path = ["file", "dev"].iter().find_map(|kind| device.get(&format!("{name}@{kind}")).map(PathBuf::from));
-    path.or(device.get("source@name").filter(|_| device.get("source@protocol") == Some("rbd")).map(ceph_path))
+    if device.get("source@protocol") == Some("rbd") { path.or(device.get("source@name").map(ceph_path)) } else { path }
 }
 
 /// libvirt's names of the disks that QEMU has to copy. By itself, it would also copy one on Ceph, onto itself.
@@ -232,7 +232,7 @@ impl Libvirt {
         vm: VmId,
         work: impl FnOnce(&Session) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.on((vm, "moves"), "look at a move", work).await
+        self.on(vm, "moves", "look at a move", work).await
     }
 }
 

@@ -237,7 +237,8 @@ impl Libvirt {
     /// Changes something of a guest, on its lane with this name.
     async fn on<T: Send + 'static>(
         &self,
-        (vm, lane): (VmId, &'static str),
+        vm: VmId,
+        lane: &'static str,
         what: &'static str,
         f: impl FnOnce(&Session) -> Result<T, HypervisorError> + Send + 'static,
     ) -> Result<T, HypervisorError> {
@@ -330,12 +331,12 @@ impl Hypervisor for Libvirt {
     async fn define(&self, spec: &DomainSpec) -> Result<(), HypervisorError> {
         let vm = spec.vm;
         let spec = spec.clone();
-        self.on((vm, "change"), "define a domain", move |session| session.define(&spec)).await
+        self.on(vm, "change", "define a domain", move |session| session.define(&spec)).await
     }
 
     async fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<(), HypervisorError> {
         self.read_ceph_mark(vm).await?;
-        if self.on((vm, "change"), "start a guest", move |session| session.start(vm, generation, mode)).await? {
+        if self.on(vm, "change", "start a guest", move |session| session.start(vm, generation, mode)).await? {
             self.press_keys(vm);
         }
         Ok(())
@@ -343,7 +344,7 @@ impl Hypervisor for Libvirt {
 
     async fn note_cloud_init(&self, vm: VmId, instance: u32) -> Result<(), HypervisorError> {
         let note = move |session: &Session| session.note_cloud_init(vm, instance);
-        if self.on((vm, "change"), "note a guest's cloud-init", note).await? {
+        if self.on(vm, "change", "note a guest's cloud-init", note).await? {
             // libvirt's lifecycle events do not cover metadata, so we emit one. Having no receivers is not an error.
             let _ = self.events.send(DomainEvent { vm: Some(vm), kind: DomainEventKind::Definition });
         }
@@ -351,11 +352,11 @@ impl Hypervisor for Libvirt {
     }
 
     async fn suspend(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on((vm, "pause"), "suspend a guest", move |session| session.suspend(vm)).await
+        self.on(vm, "pause", "suspend a guest", move |session| session.suspend(vm)).await
     }
 
     async fn resume(&self, vm: VmId) -> Result<(), HypervisorError> {
-        if self.on((vm, "change"), "resume a guest", move |session| session.resume(vm)).await? {
+        if self.on(vm, "change", "resume a guest", move |session| session.resume(vm)).await? {
             self.set_clock(vm);
         }
         Ok(())
@@ -365,7 +366,7 @@ impl Hypervisor for Libvirt {
         let what = adjustment.what();
         let change = adjustment.clone();
         let adjust = move |session: &Session| session.adjust(vm, &change);
-        match self.on((vm, "change"), "adjust a guest", adjust).await? {
+        match self.on(vm, "change", "adjust a guest", adjust).await? {
             Some(awaited @ Awaited::Memory(_)) => self.await_balloon(vm, what, awaited).await,
             Some(awaited) => self.await_release(vm, what, awaited).await,
             None => match adjustment {
@@ -376,15 +377,15 @@ impl Hypervisor for Libvirt {
     }
 
     async fn shutdown(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on((vm, "pause"), "shut a guest down", move |session| session.shutdown(vm)).await
+        self.on(vm, "pause", "shut a guest down", move |session| session.shutdown(vm)).await
     }
 
     async fn force_stop(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on((vm, "stop"), "stop a guest", move |session| session.force_stop(vm)).await
+        self.on(vm, "stop", "stop a guest", move |session| session.force_stop(vm)).await
     }
 
     async fn undefine(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on((vm, "stop"), "undefine a domain", move |session| session.undefine(vm)).await
+        self.on(vm, "stop", "undefine a domain", move |session| session.undefine(vm)).await
     }
 
     async fn start_order(&self, vm: VmId) -> Result<(String, Names<VmName>), HypervisorError> {

@@ -16,7 +16,7 @@ const WHAT: &str = "boot for a test";
 #[async_trait]
 impl Trials for Libvirt {
     async fn begin_trial(&self, spec: DomainSpec) -> Result<()> {
-        self.on((spec.vm, "change"), WHAT, move |session| {
+        self.on(spec.vm, "change", WHAT, move |session| {
             let xml = trial_xml(&spec, session.cluster)?;
             let defined = session.connection.define_domain_xml(&xml).map(Handle::new);
             let started = defined.and_then(|handle| handle.create_with_flags(sys::VIR_DOMAIN_START_AUTODESTROY));
@@ -38,7 +38,7 @@ impl Trials for Libvirt {
     }
 
     async fn end_trial(&self, id: VmId) -> Result<()> {
-        self.on((id, "stop"), WHAT, move |session| {
+        self.on(id, "stop", WHAT, move |session| {
             let Some(handle) = session.trial(id)? else { return Ok(()) };
             let failed = |error| refused(WHAT, id, &error);
             if handle.is_active().map_err(failed)? {

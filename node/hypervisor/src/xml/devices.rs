@@ -40,7 +40,7 @@ pub(crate) fn ceph_secret(access: &CephAccess) -> String {
 
 /// The XML of a disk that a running guest copies another one to. libvirt reads only its source and format.
 pub(crate) fn mirror_xml(vm: VmId, disk: &Disk) -> Result<String, HypervisorError> {
-    render(vm, &DiskXml::new(vm, "the target of a move", disk, (DiskBus::Virtio, 'a'), None)?)
+    render(vm, &DiskXml::new(vm, "the target of a move", disk, DiskBus::Virtio, 'a', None)?)
 }
 
 /// The last letter in libvirt's name for the data disk in a slot; none if there is no such slot. The root disk has `a`.
@@ -109,21 +109,22 @@ impl<'a> DiskXml<'a> {
     }
 
     pub(super) fn root(vm: VmId, disk: &'a Disk, bus: DiskBus) -> Result<Self, HypervisorError> {
-        Self::new(vm, "the disk", disk, (bus, 'a'), None)
+        Self::new(vm, "the disk", disk, bus, 'a', None)
     }
 
     pub(super) fn data(vm: VmId, extra: &'a ExtraDisk, bus: DiskBus) -> Result<Self, HypervisorError> {
         let field = "the place of a data disk";
         let why = "is past the last";
         let letter = letter(extra.slot).ok_or(HypervisorError::BadSpec { vm, field, why })?;
-        Self::new(vm, "a data disk", &extra.disk, (bus, letter), Some(&extra.serial))
+        Self::new(vm, "a data disk", &extra.disk, bus, letter, Some(&extra.serial))
     }
 
     fn new(
         vm: VmId,
         field: &'static str,
         disk: &'a Disk,
-        (bus, letter): (DiskBus, char),
+        bus: DiskBus,
+        letter: char,
         serial: Option<&'a DiskName>,
     ) -> Result<Self, HypervisorError> {
         let target = format!("{}{letter}", prefix(bus));
@@ -167,7 +168,8 @@ impl<'a> CdXml<'a> {
         let mut drives = vec![Self::new(spec.vm, spec.cd.as_deref(), target, bus)?];
         let answers = if spec.extras.has_answers { spec.seed.as_deref() } else { None };
         // Their places follow those of the root disk, the first drive, and the data disks on SATA.
-        let last = spec.disks.iter().map(|extra| extra.slot + 1).max().filter(|_| spec.disk_bus == DiskBus::Sata);
+        let last =
+            if spec.disk_bus == DiskBus::Sata { spec.disks.iter().map(|extra| extra.slot + 1).max() } else { None };
         let others = [(spec.extras.drivers_cd.as_deref(), DRIVERS_DRIVE), (answers, ANSWERS_DRIVE)];
         for (place, (image, target)) in (2 + last.unwrap_or(0)..).zip(others).filter(|(_, (image, _))| image.is_some())
         {

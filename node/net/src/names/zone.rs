@@ -159,8 +159,8 @@ fn reply(origin: &Name, name: &Name, kind: RecordType, found: Found) -> Answer {
         Found::Name(name) => Some(RData::PTR(PTR(name))),
     };
     // The zone itself is given as its name server, as in RFC 6303: any other name could be that of a VM.
-    let own = [RData::SOA(soa(origin)), RData::NS(NS(origin.clone()))];
-    let own = own.into_iter().filter(|_| at_origin).map(|data| (NEGATIVE_TTL, data));
+    let own = if at_origin { vec![RData::SOA(soa(origin)), RData::NS(NS(origin.clone()))] } else { Vec::new() };
+    let own = own.into_iter().map(|data| (NEGATIVE_TTL, data));
     let of_kind = |data: &RData| kind == data.record_type() || kind == RecordType::ANY;
     let answers: Vec<_> = data
         .into_iter()

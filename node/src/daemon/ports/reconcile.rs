@@ -223,7 +223,7 @@ impl Intent for ReplicaIntent {
             // A router or a NAS may never use its address in the cluster's network.
             let is_up = |seen: VmObservation| {
                 seen.state == VmState::Running
-                    && (!seen.sightings.is_empty() || seen.since.plus(START_AFTER_AT_MOST) < clock::now())
+                    && (!seen.seen_by.is_empty() || seen.since.plus(START_AFTER_AT_MOST) < clock::now())
             };
             let should_run = other.phase == Phase::Live && other.desired == Desired::Running;
             should_run && if is_alive { !seen.is_some_and(is_up) } else { after_boot }

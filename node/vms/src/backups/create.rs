@@ -75,7 +75,7 @@ impl Backups {
         let name = moment.vm.name.clone();
         let snapshot = moment.snapshot.id;
         let parent = moment.parent;
-        let stored = self.store_moment(task, moment, (target, repository), scheduled).await?;
+        let stored = self.store_moment(task, moment, target, repository, scheduled).await?;
         if let Some(parent) = parent
             && is_corrected(&stored)
         {
@@ -93,7 +93,8 @@ impl Backups {
         &self,
         task: &Task,
         Moment { vm, snapshot, disks, parent, variables }: Moment,
-        (target, repository): (&Target, Repository),
+        target: &Target,
+        repository: Repository,
         scheduled: bool,
     ) -> Result<Stored> {
         let vm = Vm {

@@ -216,7 +216,8 @@ impl Backups {
         let Due { activity, target, vm, rule } = &due;
         let done = match (activity, rule) {
             (Activity::Schedule(_), Some(rule)) => {
-                self.follow_schedule(vm.as_ref(), target, *rule, &mut attempts).await
+                let (every, keep) = *rule;
+                self.follow_schedule(vm.as_ref(), target, every, keep, &mut attempts).await
             }
             (Activity::Schedule(_), None) => Ok(()),
             (Activity::Verify(_), _) => self.check_weekly(vm.as_ref(), target).await,
@@ -247,7 +248,8 @@ impl Backups {
         &self,
         vm: Option<&Vm>,
         target: &Target,
-        (every, keep): (Interval, Keep),
+        every: Interval,
+        keep: Keep,
         attempts: &mut Attempts,
     ) -> Result<()> {
         // An older state may have been put back. The next round then finds what the rule would cost.

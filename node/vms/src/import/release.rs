@@ -109,12 +109,13 @@ impl Jobs {
         let has_same_disks = hardware.imported.as_ref().is_some_and(|imported| {
             imported.data.iter().map(|(disk, _)| DataVolume::from(disk)).eq(hardware.disks.iter().map(DataVolume::from))
         });
-        let plain = match original.filter(|_| has_same_disks && summary == Some(import::hardware_summary(&vm.spec))) {
-            Some(original) => {
+        let is_unchanged = has_same_disks && summary == Some(import::hardware_summary(&vm.spec));
+        let plain = match original {
+            Some(original) if is_unchanged => {
                 changes.push("the domain gets the definition that it had before the import".to_owned());
                 PlainDomain(parse(&original)?)
             }
-            None => {
+            _ => {
                 let own = parse(&self.hypervisor.definition(vm.id).await?.ok_or(JobError::NotReady)?)?;
                 let network = PlainDomain::NETWORK;
                 let keeps_card = hardware.bridges.is_empty() && self.hypervisor.has_network(network).await?;
@@ -138,7 +139,8 @@ impl Jobs {
                          on the node"
                     ));
                 }
-                PlainDomain::of_own(own, identity(vm), &unique(vm), keeps_card).with_nesting(hardware.nested)
+                let (name, uuid) = identity(vm);
+                PlainDomain::of_own(own, name, uuid, &unique(vm), keeps_card).with_nesting(hardware.nested)
             }
         };
         let places: Vec<_> = places.iter().map(|(_, place)| place.clone()).collect();

@@ -107,7 +107,7 @@ impl Migrator {
         let image = image.filter(|image| {
             image.least_disk() > ByteSize::ZERO && !(is_whole && payload.kinds.get(root) == Some(&Some(PoolKind::Dir)))
         });
-        let snapshots = payload.snapshot_bytes.iter().filter(|_| is_whole);
+        let snapshots = if is_whole { payload.snapshot_bytes.iter() } else { Default::default() };
         let mut needed = BTreeMap::<_, ByteSize>::new();
         for (pool, bytes) in
             payload.disk_bytes.iter().chain(snapshots).chain(image.as_ref().map(|image| (root, &image.size)))

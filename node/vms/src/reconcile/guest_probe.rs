@@ -8,7 +8,7 @@
 use super::task::Shared;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
-use waifud_model::{ids::VmId, observed::Sighting};
+use waifud_model::{ids::VmId, observed::SeenBy};
 
 /// How often guests are checked that have just started: a user may be waiting for them.
 const EAGER: Duration = Duration::from_secs(1);
@@ -38,14 +38,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if patient {
             patient_at = now + PATIENT;
         }
-        if patient
-            || partly_seen.values().any(|sightings| !sightings.has(Sighting::Lease) || !sightings.has(Sighting::Arp))
-        {
+        if patient || partly_seen.values().any(|seen_by| !seen_by.has(SeenBy::Lease) || !seen_by.has(SeenBy::Arp)) {
             check_network(&shared).await;
         }
-        for (vm, sightings) in partly_seen {
+        for (vm, seen_by) in partly_seen {
             let eager = fresh_until.get(&vm).is_some_and(|until| *until > now);
-            if !sightings.has(Sighting::Agent) && (eager || patient) {
+            if !seen_by.has(SeenBy::Agent) && (eager || patient) {
                 check_agent(&shared, vm).await;
             }
         }
@@ -72,7 +70,7 @@ async fn check_network(shared: &Shared) {
         Ok(all) => {
             for guest in all {
                 if let Some(vm) = shared.executor.reserved.vm_at(guest.ip) {
-                    shared.statuses.record_sighting(vm, guest.by, Some(guest.at));
+                    shared.statuses.record_seen(vm, guest.by, Some(guest.at));
                 }
             }
         }
@@ -85,7 +83,7 @@ async fn check_agent(shared: &Shared, vm: VmId) {
     match shared.executor.hypervisor.agent_addresses(vm).await {
         Ok(addresses) => {
             if addresses.contains(&expected) {
-                shared.statuses.record_sighting(vm, Sighting::Agent, None);
+                shared.statuses.record_seen(vm, SeenBy::Agent, None);
             }
         }
         Err(error) => tracing::debug!(%vm, %error, "could not ask a guest's agent for its addresses"),

@@ -80,7 +80,7 @@ use task::Shared;
 use tokio::{sync::Mutex, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 use waifud_hypervisor::Hypervisor;
-use waifud_model::{ids::VmId, observed::Sighting};
+use waifud_model::{ids::VmId, observed::SeenBy};
 use waifud_net::GuestNetwork;
 use waifud_storage::{images::ImageStore, volumes::Volumes};
 
@@ -136,7 +136,7 @@ impl Reconciler {
     /// Records that the guest at this address requested its metadata.
     pub fn asked(&self, ip: Ipv4Addr) {
         if let Some(vm) = self.shared.executor.reserved.vm_at(ip) {
-            self.shared.statuses.record_sighting(vm, Sighting::Metadata, None);
+            self.shared.statuses.record_seen(vm, SeenBy::Metadata, None);
         }
     }
 

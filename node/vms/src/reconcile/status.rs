@@ -15,7 +15,7 @@ use waifud_common::clock::Clock;
 use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, VmId},
-    observed::{Sighting, Sightings, VmObservation, VmState, Waits},
+    observed::{SeenBy, SeenBySet, VmObservation, VmState, Waits},
     time::Timestamp,
 };
 
@@ -153,13 +153,13 @@ impl Statuses {
             _ => started.filter(|at| runs_since(*at, state, before)).unwrap_or_else(|| self.clock.now()),
         };
         let goes_on = before.is_some_and(|seen| seen.state == state && seen.since == since);
-        // Sightings count only for the run in which they were made.
-        let sightings = match before {
-            Some(seen) if goes_on => seen.sightings,
-            _ => Sightings::default(),
+        // Signs of the guest count only for the run in which they were made.
+        let seen_by = match before {
+            Some(seen) if goes_on => seen.seen_by,
+            _ => SeenBySet::default(),
         };
         let unseen = goes_on && before.is_some_and(|seen| seen.unseen);
-        let now = VmObservation { state, generation, since, sightings, cloud_init_done, unseen, waits };
+        let now = VmObservation { state, generation, since, seen_by, cloud_init_done, unseen, waits };
         let status = vms.entry(vm).or_insert_with(|| VmStatus::new(now));
         if !goes_on {
             // An adopted guest may have been running for a long time without being asked for its address.
@@ -173,7 +173,7 @@ impl Statuses {
     }
 
     /// Records that a running guest was seen, unless that was before its current run. Without `at` it was seen just now.
-    pub(super) fn record_sighting(&self, vm: VmId, by: Sighting, at: Option<Timestamp>) {
+    pub(super) fn record_seen(&self, vm: VmId, by: SeenBy, at: Option<Timestamp>) {
         let mut vms = lock(&self.vms);
         let Some(status) = vms.get_mut(&vm) else { return };
         let now = self.clock.now();
@@ -183,7 +183,7 @@ impl Statuses {
             return;
         }
         // An agent reports its guest's address, but not whether the guest is reachable there.
-        if by != Sighting::Agent {
+        if by != SeenBy::Agent {
             status.last_seen = match status.last_seen {
                 LastSeen::Last(before) => LastSeen::Last(before.max(at)),
                 // An older sighting of an adopted guest must not make it count as silent before it was asked.
@@ -193,8 +193,8 @@ impl Statuses {
         if seen.unseen && status.last_seen.is_lost(now) {
             return;
         }
-        if seen.unseen || !seen.sightings.has(by) {
-            seen.sightings = seen.sightings.and(by);
+        if seen.unseen || !seen.seen_by.has(by) {
+            seen.seen_by = seen.seen_by.and(by);
             seen.unseen = false;
             self.observations.publish(vm, *seen);
         }
@@ -207,7 +207,7 @@ impl Statuses {
             let seen = &mut status.observation;
             if seen.state == VmState::Running && !seen.unseen && status.last_seen.is_lost(now) {
                 tracing::warn!(%vm, "the guest does not answer at its address");
-                seen.sightings = Sightings::NONE;
+                seen.seen_by = SeenBySet::NONE;
                 seen.unseen = true;
                 self.observations.publish(*vm, *seen);
             }
@@ -220,13 +220,13 @@ impl Statuses {
     }
 
     /// The running guests that have not yet been seen by every means, with their sightings.
-    pub(super) fn partly_seen(&self) -> BTreeMap<VmId, Sightings> {
-        let all: Sightings = [Sighting::Lease, Sighting::Arp, Sighting::Agent].into_iter().collect();
+    pub(super) fn partly_seen(&self) -> BTreeMap<VmId, SeenBySet> {
+        let all: SeenBySet = [SeenBy::Lease, SeenBy::Arp, SeenBy::Agent].into_iter().collect();
         let partial =
-            |seen: &VmObservation| seen.state == VmState::Running && all.iter().any(|by| !seen.sightings.has(by));
+            |seen: &VmObservation| seen.state == VmState::Running && all.iter().any(|by| !seen.seen_by.has(by));
         let vms = lock(&self.vms);
         let seen = vms.iter().map(|(vm, status)| (*vm, status.observation));
-        seen.filter(|(_, seen)| partial(seen)).map(|(vm, seen)| (vm, seen.sightings)).collect()
+        seen.filter(|(_, seen)| partial(seen)).map(|(vm, seen)| (vm, seen.seen_by)).collect()
     }
 
     /// Ends the state `Fetching`: the image is here.
@@ -331,13 +331,13 @@ mod tests {
         let statuses = Statuses::new(Arc::clone(&sent) as Arc<dyn Observations>, Arc::new(At(50_000)));
         let vm = VmId::from_random([1; 16]);
         statuses.record_state(vm, VmState::Preparing, Some(Generation(1)));
-        statuses.record_sighting(vm, Sighting::Metadata, None);
+        statuses.record_seen(vm, SeenBy::Metadata, None);
         statuses.record_state(vm, VmState::Running, Some(Generation(1)));
         assert_eq!(statuses.partly_seen().len(), 1);
-        statuses.record_sighting(vm, Sighting::Lease, Some(Timestamp(40_000)));
-        statuses.record_sighting(vm, Sighting::Lease, Some(Timestamp(49_500)));
-        statuses.record_sighting(vm, Sighting::Metadata, None);
-        statuses.record_sighting(vm, Sighting::Metadata, None);
+        statuses.record_seen(vm, SeenBy::Lease, Some(Timestamp(40_000)));
+        statuses.record_seen(vm, SeenBy::Lease, Some(Timestamp(49_500)));
+        statuses.record_seen(vm, SeenBy::Metadata, None);
+        statuses.record_seen(vm, SeenBy::Metadata, None);
         statuses.record_state(vm, VmState::Running, Some(Generation(2)));
         statuses.record_state(vm, VmState::Stopped, Some(Generation(2)));
         assert!(statuses.partly_seen().is_empty());
@@ -365,14 +365,14 @@ mod tests {
             Timestamp(minutes * 60_000)
         };
         statuses.record_state(vm, VmState::Running, Some(Generation(1)));
-        statuses.record_sighting(vm, Sighting::Lease, Some(at(1)));
+        statuses.record_seen(vm, SeenBy::Lease, Some(at(1)));
         statuses.expire_silent();
         let later = at(4);
         statuses.expire_silent();
         assert!(statuses.get(vm).unwrap().held().unwrap().contains("does not answer at its address"));
-        statuses.record_sighting(vm, Sighting::Lease, Some(Timestamp(60_000)));
-        statuses.record_sighting(vm, Sighting::Agent, None);
-        statuses.record_sighting(vm, Sighting::Arp, Some(later));
+        statuses.record_seen(vm, SeenBy::Lease, Some(Timestamp(60_000)));
+        statuses.record_seen(vm, SeenBy::Agent, None);
+        statuses.record_seen(vm, SeenBy::Arp, Some(later));
         statuses.expire_silent();
         let expected = ["running 1 0 - -", "running 1 0 l -", "running 1 0 -u -", "running 1 0 a -"];
         assert_eq!(*lock(&sent.0), expected, "neither an old lease nor an agent proves reachability");

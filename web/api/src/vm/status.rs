@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use waifud_model::{
     name::NodeName,
-    observed::{Sighting, VmState, Waiting},
+    observed::{SeenBy, VmState, Waiting},
     size::ByteSize,
 };
 
@@ -65,7 +65,7 @@ pub struct VmStatus {
     /// allocated but was not seen in use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<schema::Sighting>)]
-    pub met: Vec<Sighting>,
+    pub met: Vec<SeenBy>,
     /// The addresses that the guest uses on its cards on bridges. It chooses them, so they prove nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]

@@ -46,7 +46,9 @@ fn live(vm: &Vm) -> Observed {
 fn state(mut seen: Observed, state: DomainState) -> Observed {
     if let Some(domain) = &mut seen.domain {
         domain.state = state;
-        domain.live = domain.live.take().filter(|_| state.is_active());
+        if !state.is_active() {
+            domain.live = None;
+        }
     }
     seen
 }
