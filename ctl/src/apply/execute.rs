@@ -27,7 +27,12 @@ use waifud_api::{
     vm::{StatedDefaults, Vm, VmCreate},
     vm_change::VmUpdate,
 };
-use waifud_model::{digest::Blake3, name::NodeName, vm::Desired};
+use waifud_model::{
+    digest::Blake3,
+    hardware::{CardModel, DiskBus, Firmware, GuestOs, TimeZone},
+    name::NodeName,
+    vm::Desired,
+};
 
 /// How many idempotency keys to try for a new VM. A stored answer may be about an earlier VM that was created from the same
 /// document and has been deleted since; the cluster stores answers for a day.
@@ -154,11 +159,11 @@ async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
 }
 
 async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Result<Option<(Vm, Goal)>, Failure> {
-    // The operating system brings settings with it. What the document says otherwise is put right before the first start.
-    let is_corrected = wanted.document.os.is_some() || wanted.document.drivers_cd == Some(None);
+    // The operating system brings settings with it. Only a document that contradicts them needs a second step before the start.
+    let is_held = contradicts_windows(wanted);
     let starts = request.start;
     let stated = StatedDefaults::among(wanted.document.machine, wanted.document.os);
-    let request = &VmCreate { start: starts && !is_corrected, ..request.clone() };
+    let request = &VmCreate { start: starts && !is_held, ..request.clone() };
     let mut life = 0;
     let (created, vm) = loop {
         let key = if life < LIVES { key(&("create", life, request, stated))? } else { IdempotencyKey::random() };
@@ -174,14 +179,32 @@ async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Res
     };
     context.progress.done(&format!("vm {} is on {}", vm.name, vm.node), &reasons(&created.placement));
     let mut difference = compare(&wanted.document, &vm);
-    if is_corrected {
+    if is_held || (wanted.document.os.is_some() && difference.update != VmUpdate::default()) {
         difference.running = starts.then_some(true);
-        return change(context, wanted, vm, &difference, None).await;
+        let name = vm.name.clone();
+        let changed = change(context, wanted, vm, &difference, None).await;
+        if changed.is_err() && is_held && starts {
+            context.hint(&format!(
+                "vm {name} is created, but may still be off. Apply the file again; then: waifuctl start {name}"
+            ));
+        }
+        return changed;
     }
     if let Some(Some(query)) = difference.replica {
         context.value(wait::accepted(context.client.replicate_vm(&vm.name, &query)).await?);
     }
     Ok((vm.desired == Desired::Running).then_some((vm, Goal::Running)))
+}
+
+/// Whether the document names a default that a new VM for Windows does not get.
+fn contradicts_windows(WantedVm { document, .. }: &WantedVm) -> bool {
+    let names_default = document.firmware == Some(Firmware::Bios)
+        || document.secure_boot == Some(false)
+        || document.tpm == Some(false)
+        || document.time_zone.as_ref().is_some_and(TimeZone::is_none)
+        || document.disk_bus == Some(DiskBus::Virtio)
+        || document.card_model == Some(CardModel::Virtio);
+    (document.os == Some(GuestOs::Windows) && names_default) || document.drivers_cd == Some(None)
 }
 
 async fn change(

@@ -3,7 +3,7 @@
 
 use super::{
     Origin, WantedNode, WantedTemplate, WantedVm,
-    mend::{Mended, mend, placement_as_text, variants},
+    mend::{Mended, clear_nulls, mend, settings_as_text, variants},
     tree::{Fault, Path, Tree},
 };
 use crate::{
@@ -59,7 +59,8 @@ pub(super) fn document(
     };
     let described = match kind.as_str() {
         "vm" => {
-            placement_as_text(&mut tree);
+            clear_nulls(&mut tree);
+            settings_as_text(&mut tree);
             reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree))
         }
         "template" => {

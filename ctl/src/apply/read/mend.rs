@@ -3,7 +3,8 @@
 //! The spelling that a field needs comes from serde's error, so new fields need nothing here.
 
 use super::tree::Tree;
-use serde_json::{Number, Value};
+use serde_json::{Number, Value, json};
+use waifud_model::vm_setting_names;
 
 /// What became of a value that its field does not accept.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,8 +39,25 @@ pub(super) fn mend(tree: &mut Tree, path: &[String], why: &str) -> Option<Mended
     Some(Mended::Refused(message))
 }
 
-/// Lets `null` clear the settings that are texts, `node_labels` be a mapping as `labels` is, and others be lists or numbers.
-pub(super) fn placement_as_text(tree: &mut Tree) {
+/// Lists the plain settings of a VM with their defaults in JSON.
+macro_rules! defaults {
+    ({} $($name:ident)*) => { [$((stringify!($name), json!(waifud_model::settings::default::$name()))),*] };
+}
+
+/// Lets `null` clear each setting that is empty by default. Others, such as `pool` and `tpm`, have nothing to clear, and a
+/// forgotten value must not change them.
+pub(super) fn clear_nulls(tree: &mut Tree) {
+    for (field, default) in vm_setting_names! { (defaults) {} all } {
+        if let Some(value @ Value::Null) = tree.value.get_mut(field)
+            && (default == "" || default == 0)
+        {
+            *value = default;
+        }
+    }
+}
+
+/// Lets `node_labels` be a mapping as `labels` is, and other settings that are texts be lists or numbers.
+pub(super) fn settings_as_text(tree: &mut Tree) {
     for field in [
         "node_labels",
         "spread",
@@ -53,7 +71,6 @@ pub(super) fn placement_as_text(tree: &mut Tree) {
     ] {
         let Some(value) = tree.value.get_mut(field) else { continue };
         let pairs: Option<Vec<_>> = match &*value {
-            Value::Null => Some(Vec::new()),
             Value::Number(number) if field != "spread" => Some(vec![number.to_string()]),
             Value::Array(items) if matches!(field, "start_after" | "devices" | "vlans") => items
                 .iter()
