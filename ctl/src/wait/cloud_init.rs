@@ -41,13 +41,17 @@ pub(super) fn result(context: &Context, vm: &Vm, code: i32) -> Option<Result<(),
     }
 }
 
-/// Waits until cloud-init has finished. None if the agent cannot tell.
-pub(super) async fn finished(context: &Context, vm: &Vm) -> Option<Result<(), Failure>> {
+/// Waits until cloud-init has finished. None if the agent cannot tell. An agent that runs but is slow is asked again
+/// until `slow_until`, which does no harm because the command changes nothing.
+pub(super) async fn finished(context: &Context, vm: &Vm, slow_until: Option<Instant>) -> Option<Result<(), Failure>> {
     let until = Instant::now() + START_WITHIN;
     loop {
         match run(context, vm).await {
             Ok(code) => return result(context, vm, code),
             Err(error) if may_start(&error) && Instant::now() < until => sleep(PAUSE).await,
+            Err(error) if is_slow(&error) && slow_until.is_some_and(|until| Instant::now() < until) => {
+                sleep(PAUSE).await
+            }
             Err(_) => return None,
         }
     }
@@ -71,4 +75,10 @@ async fn run(context: &Context, vm: &Vm) -> Result<i32, ClientError> {
 /// True if the guest's agent may start soon, or may answer again.
 fn may_start(error: &ClientError) -> bool {
     error.problem().is_some_and(|problem| matches!(problem.code, ProblemCode::NotRunning | ProblemCode::Busy))
+}
+
+/// True if the agent is connected, but left a request unanswered.
+fn is_slow(error: &ClientError) -> bool {
+    matches!(error, ClientError::Protocol { .. } | ClientError::Unreachable(_))
+        || error.problem().is_some_and(|problem| matches!(problem.code, ProblemCode::Busy | ProblemCode::TimedOut))
 }

@@ -160,6 +160,7 @@ async fn watch(
     let mut failing_since = None;
     let mut reported = None;
     let (mut was_silent, mut is_first) = (false, true);
+    let mut was_unreachable = false;
     let mut host = context.client.endpoint().clone();
     loop {
         seen(&vm);
@@ -231,6 +232,15 @@ async fn watch(
             let before = std::mem::replace(&mut host, context.client.endpoint().clone());
             context.hint(&format!("{before} is unreachable; going on at {host}"));
         }
+        let is_unreachable = matches!(read, Err(ClientError::Unreachable(_)));
+        if is_unreachable && !was_unreachable {
+            context.hint(&format!(
+                "{host} is unreachable; waiting until it is back, to see whether {} is {}",
+                vm.name,
+                goal.state()
+            ));
+        }
+        was_unreachable = is_unreachable;
         match read {
             // Another VM may already have the name.
             Ok(answer) if answer.value.id == vm.id => vm = answer.value,

@@ -18,7 +18,7 @@ use waifud_model::cloud_init::{Datasource, Imds};
 
 /// The pause between two connection attempts to the guest's SSH server.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long cloud-init may take to end after the guest has reported. The report is one of its last steps, but
+/// The least time that cloud-init gets to end after the guest has reported. The report is one of its last steps, but
 /// a busy emulated guest needs a minute just to run the command.
 const END_WITHIN: Duration = Duration::from_mins(2);
 
@@ -78,7 +78,7 @@ pub(crate) async fn cloud_init_done(
     let mut reported = pin!(until_within(context, vm.clone(), Goal::CloudInit, left, |_| ()));
     let checked = async {
         phase.doing(&format!("waiting for {}: its cloud-init", vm.name));
-        if let Some(result) = cloud_init::finished(context, vm).await {
+        if let Some(result) = cloud_init::finished(context, vm, None).await {
             return result.map_err(CheckError::Ended);
         }
         let target = shell::find(context, vm, options).await.map_err(CheckError::Ended)?;
@@ -88,7 +88,7 @@ pub(crate) async fn cloud_init_done(
         biased;
         reported = &mut reported => {
             reported?;
-            return result_after_report(context, vm, options).await;
+            return result_after_report(context, vm, options, limit).await;
         }
         checked = checked => checked,
     };
@@ -97,21 +97,30 @@ pub(crate) async fn cloud_init_done(
             context.hint(&format!("{failure}; waiting for the guest to report"));
             phase.doing(&format!("waiting for {}: its cloud-init", vm.name));
             reported.await?;
-            result_after_report(context, vm, options).await
+            result_after_report(context, vm, options, limit).await
         }
         // cloud-init may have installed the agent in the meantime.
-        Err(CheckError::NoLogin(failure)) => {
-            timeout_at(limit.end(), cloud_init::finished(context, vm)).await.ok().flatten().unwrap_or(Err(failure))
-        }
+        Err(CheckError::NoLogin(failure)) => timeout_at(limit.end(), cloud_init::finished(context, vm, None))
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or(Err(failure)),
         ended => Ok(ended?),
     }
 }
 
 /// Whether cloud-init has succeeded. The guest's report only shows that it has ended, so this asks the agent, or else
 /// uses SSH if the user has said how.
-async fn result_after_report(context: &Context, vm: &Vm, options: &SshOptions) -> Result<(), Failure> {
+async fn result_after_report(
+    context: &Context,
+    vm: &Vm,
+    options: &SshOptions,
+    limit: TimeLimit,
+) -> Result<(), Failure> {
+    let end = limit.end().max(Instant::now() + END_WITHIN);
     let asked = async {
-        let result = cloud_init::finished(context, vm).await;
+        let slow_until = if options.are_given() { None } else { Some(end + PAUSE) };
+        let result = cloud_init::finished(context, vm, slow_until).await;
         if result.is_some() || !options.are_given() {
             return result;
         }
@@ -122,12 +131,13 @@ async fn result_after_report(context: &Context, vm: &Vm, options: &SshOptions) -
             ended => Some(ended.map_err(Failure::from)),
         }
     };
-    tokio::time::timeout(END_WITHIN, asked).await.ok().flatten().unwrap_or_else(|| {
-        let name = &vm.name;
-        context
-            .hint(&format!("warning: cloud-init of {name} has ended, but without a guest agent its result is unknown"));
-        Ok(())
-    })
+    let cause = match timeout_at(end, asked).await {
+        Ok(Some(result)) => return result,
+        Ok(None) => "without a guest agent",
+        Err(_) => "the guest has not answered in time, so",
+    };
+    context.hint(&format!("warning: cloud-init of {} has ended, but {cause} its result is unknown", vm.name));
+    Ok(())
 }
 
 /// Whether the guest may have been configured to report. The cluster's own vendor-data can also prevent it, but is not

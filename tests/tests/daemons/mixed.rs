@@ -4,7 +4,10 @@ use super::support::{key, label, small, with_template};
 use anyhow::{Context, Result, ensure};
 use std::{collections::BTreeSet, time::Instant};
 use tokio::task::JoinSet;
-use waifud_api::node::{NodeRole, NodeUpdate};
+use waifud_api::{
+    node::{NodeRole, NodeUpdate},
+    problem::ProblemCode,
+};
 use waifud_model::{labels::LabelPatch, level};
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
@@ -128,10 +131,14 @@ async fn fill_log(cluster: &Cluster, at: usize) -> Result<()> {
             for round in 0..ENTRIES / WRITERS {
                 let labels = LabelPatch([("round".to_owned(), Some(format!("{writer}-{round}")))].into());
                 let (node, update) = (format!("n{at}").parse()?, NodeUpdate { labels });
-                // So many writers overload a busy machine, which then answers late.
+                // So many writers overload a busy machine, which then answers late. Users get the same errors, which
+                // tell them to try again.
                 let deadline = Instant::now() + SOON;
                 while let Err(error) = client.update_node(&node, &update).await {
-                    ensure!(Instant::now() < deadline, error);
+                    let is_late = error
+                        .problem()
+                        .is_none_or(|problem| problem.code.is_momentary() || problem.code == ProblemCode::NoQuorum);
+                    ensure!(is_late && Instant::now() < deadline, error);
                 }
             }
             anyhow::Ok(())

@@ -21,14 +21,7 @@ const LARGE: usize = 1_000_000;
 /// Checks the guest `web-1`, which has one CPU and does not run on n1. Afterwards it has no network.
 pub(super) fn check(cluster: &Cluster, guest: &Guest) -> Result<()> {
     // There is no SSH key here, so only the guest itself can report the result of its cloud-init.
-    // On a busy machine, an emulated guest may be too slow for the command's limits.
-    let wait = || cluster.waifuctl(1, &["wait", "web-1", "--for", "cloud-init"]);
-    let mut waited = wait()?;
-    for _ in 0..8 {
-        if String::from_utf8_lossy(&waited.stderr).contains("its result is unknown") {
-            waited = wait()?;
-        }
-    }
+    let waited = cluster.waifuctl(1, &["wait", "web-1", "--for", "cloud-init", "--timeout", "15m"])?;
     assert!(waited.status.success() && !String::from_utf8_lossy(&waited.stderr).contains("warning"), "{waited:?}");
     commands_behave_as_if_they_ran_here(cluster)?;
     files_are_copied_unchanged(cluster)?;
