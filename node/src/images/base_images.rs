@@ -171,6 +171,9 @@ impl BaseImageMonitor {
 
     /// The images that VMs need, and their state.
     async fn inventory(&self) -> Result<findings::Inventory, String> {
+        // In the order in which a new image appears: as a file, as unrecorded, in the state. Otherwise it could be missed in both.
+        let held = self.store.list().await.map_err(|e| chain(&e))?;
+        let unrecorded = self.store.unrecorded().await;
         let me = self.me;
         let read = self
             .consensus
@@ -179,9 +182,9 @@ impl BaseImageMonitor {
         let dependents = self.dependents().await?;
         known.extend(templates.iter().map(|template| template.image()));
         known.extend(dependents.disks.keys());
-        known.extend(self.store.unrecorded().await);
+        known.extend(unrecorded);
         let mut strays = Vec::new();
-        for version in self.store.list().await.map_err(|e| chain(&e))? {
+        for version in held {
             if !known.contains(&version) {
                 strays.extend(self.store.find(version).await.map_err(|e| chain(&e))?);
             }

@@ -142,12 +142,13 @@ async fn disks_move_to_and_from_it_and_a_hang_stops_no_other() -> Result<()> {
         on(&cluster, line)?;
     }
     shows(&cluster, 1, "doctor -o json", "Ceph does not answer").await?;
+    shows(&cluster, 1, "doctor -o json", "ceph osd down ID").await?;
     // A daemon that starts meanwhile knows nothing of the guests yet.
     cluster.daemon(2).kill9()?;
     cluster.start_daemon(2)?;
     on(&cluster, "reboot local")?;
     local.serves(&cluster).await?;
-    // Until it peers again, the placement group of a woken OSD can stay "laggy" and answer no request.
+    // Until it peers again, the placement group of a woken OSD can stay "laggy" and answer no request. So do as doctor says.
     ceph(&cluster).run("kill -CONT $(cat osd.pid) && ceph osd down 0")?;
     let causes = || (on(&cluster, "node show n2 -o json"), ceph(&cluster).run("ps -e; timeout 20 ceph status"));
     shows(&cluster, 1, "node show n2", "ceph (rbd): ok").await.with_context(|| format!("{:?}", causes()))?;

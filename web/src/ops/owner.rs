@@ -24,7 +24,11 @@ use axum::{
 use http::{HeaderMap, Method, Request, Response, request::Parts};
 use std::{convert::Infallible, time::Duration};
 use waifud_api::{paths, vm as wire};
-use waifud_control::{error::ControlError, ports::OwnerDetails, propose::dry_run};
+use waifud_control::{
+    error::ControlError,
+    ports::{BackupsError, OwnerDetails, StorageError},
+    propose::dry_run,
+};
 use waifud_model::{
     hardware::Firmware, level, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm,
 };
@@ -136,7 +140,16 @@ impl OwnerRequest {
         if let Some(node) = node.filter(|node| *node != self.app.name) {
             return self.pass_to(caller, node).await;
         }
-        request_id::detached(work(self.app)).await
+        let here = self.app.name.clone();
+        request_id::detached(work(self.app)).await.map_err(|mut failure| {
+            // The errors of libvirt and of the tools for disks do not say on which machine they happened.
+            if let Failure::Control(ControlError::Storage(_, StorageError::Failed(why)))
+            | Failure::Backups(BackupsError::Failed(why)) = &mut failure
+            {
+                *why = format!("on {here}: {why}");
+            }
+            failure
+        })
     }
 }
 

@@ -78,6 +78,7 @@ pub(crate) async fn run(
     let lost: Vec<_> = had.difference(&create.spec.hardware.devices).map(ToString::to_string).collect();
     let warning = (!lost.is_empty())
         .then(|| format!("it comes back without the devices that are gone, replaced or in use: {}", lost.join(", ")));
+    let macs: Vec<_> = create.spec.hardware.macs.chosen().collect();
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
         Ok(committed) => {
             let done = expect(committed, vm_of)?;
@@ -92,6 +93,17 @@ pub(crate) async fn run(
             remedy: format!("restore the deleted one under another name: waifuctl undelete {id} --as NAME"),
         }
         .into()),
+        Err(Reject::BadSpec { field, why }) if field == "macs" => {
+            let vms = app.consensus.read(|view| view.vms_brief()).await?;
+            let holder = vms.iter().find(|other| other.vm.spec.hardware.macs.chosen().any(|mac| macs.contains(&mac)));
+            let holder = holder.map_or("VM", |other| other.vm.name.as_str());
+            Err(ControlError::Conflict {
+                code: ProblemCode::Invalid,
+                detail: format!("{field}: {why}"),
+                remedy: format!("first give that card another MAC: waifuctl set {holder} --macs auto"),
+            }
+            .into())
+        }
         Err(reject) => Err(propose::rejected(&app.consensus, &author.scope, reject).await.into()),
     }
 }

@@ -144,7 +144,8 @@ fn reason(errors: &str) -> String {
     let own: Vec<_> = errors.lines().filter(|line| !line.is_empty() && !line.starts_with(char::is_numeric)).collect();
     let hint = match errors {
         _ if errors.contains("timed out") => {
-            "; Ceph does not answer, or takes no writes: see ceph status, and the network to it"
+            "; Ceph does not answer, or takes no writes: see ceph status, and the network to it. If it shows \
+             laggy placement groups, make their OSD peer again: ceph osd down ID"
         }
         _ if errors.contains("EACCES") => {
             "; the pool's key lacks a right, such as that to change the blocklist (ceph.md)"
