@@ -32,10 +32,10 @@ use std::{
 };
 use tokio::sync::{broadcast, watch};
 use uuid::Uuid;
-use waifud_common::clock::Clock;
-use waifud_common::mutex::lock;
+use waifud_common::{clock::Clock, mutex::lock};
 use waifud_macros::async_trait;
 use waifud_model::{
+    host::DeviceSource,
     ids::{Generation, VmId},
     name::{Names, VmName},
     size::ByteSize,
@@ -49,6 +49,8 @@ use waifud_storage::{
 const DEADLINE: Duration = Duration::from_secs(25);
 /// Enough for any test script. Tests may also let a reader lag behind.
 const EVENTS: usize = 256;
+/// A disk that each fake host has for its guests.
+pub const HOST_DISK: &str = "/dev/disk/by-id/fake";
 
 #[derive(Debug)]
 struct World {
@@ -68,6 +70,8 @@ struct World {
     pretending: BTreeSet<HypervisorOp>,
     /// A planted bug: guests run at once when they should begin paused.
     runs_at_once: bool,
+    /// A planted bug: no disk of the host seems to be open.
+    hides_open_disks: bool,
     lines: Lines,
     agents: Agents,
 }
@@ -97,6 +101,7 @@ impl Default for FakeHypervisor {
             down: false,
             pretending: BTreeSet::new(),
             runs_at_once: false,
+            hides_open_disks: false,
             lines: Lines::default(),
             agents: Agents::default(),
         };
@@ -191,6 +196,15 @@ impl FakeHypervisor {
 
 #[async_trait]
 impl Hypervisor for FakeHypervisor {
+    fn device_obstacle(&self, source: &DeviceSource) -> Option<String> {
+        if *source == DeviceSource::Disk(HOST_DISK.to_owned()) { None } else { crate::devices::obstacle(source) }
+    }
+
+    fn is_in_a_guest(&self, disk: &str) -> bool {
+        let is_hidden = lock(&self.world).hides_open_disks;
+        !is_hidden && !self.guests_with(disk).is_empty()
+    }
+
     async fn list(&self) -> Result<Vec<Domain>, HypervisorError> {
         self.meet(HypervisorOp::List, "list the domains", None).await?;
         Ok(lock(&self.world).guests.iter().filter(|(_, g)| g.ours).map(|(vm, g)| g.domain(*vm)).collect())

@@ -55,6 +55,7 @@ use std::{fmt::Debug, net::Ipv4Addr};
 use tokio::sync::{broadcast, watch};
 use waifud_macros::async_trait;
 use waifud_model::{
+    host::DeviceSource,
     ids::{Generation, VmId},
     name::{Names, VmName},
 };
@@ -73,6 +74,16 @@ pub trait Hypervisor: Send + Sync + Debug {
 
     /// One domain, with its current state. None if there is no such domain, or only a foreign one of that name.
     async fn find(&self, vm: VmId) -> Result<Option<Domain>, HypervisorError>;
+
+    /// Why a guest must not start with this device of the host. Blocks.
+    fn device_obstacle(&self, source: &DeviceSource) -> Option<String> {
+        devices::obstacle(source)
+    }
+
+    /// Whether any guest of this machine has this disk of the host open. Blocks.
+    fn is_in_a_guest(&self, disk: &str) -> bool {
+        devices::is_in_a_guest(disk)
+    }
 
     /// The resource usage of the running domains, sorted by id. One bulk request. Domains that are busy are left out.
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError>;

@@ -49,6 +49,7 @@ fn ledger_of_the_whole_product_holds() {
         ("--replicas", "4"),
         ("--backups", "4"),
         ("--failovers", "6"),
+        ("--devices", "4"),
         ("--rounds", "40"),
     ];
     for (scenario, seeds) in all {

@@ -33,7 +33,7 @@ pub(super) fn obstacle(link: &str) -> Option<String> {
 
 /// Whether a QEMU of this machine has the disk or one of its partitions open. QEMU's own locks do not prevent a second one, because
 /// libvirt gives each its own device files.
-pub fn is_in_a_guest(link: &str) -> bool {
+pub(crate) fn is_in_a_guest(link: &str) -> bool {
     let Some(disk) = place(Path::new(link)) else { return false };
     let is_qemu =
         |process: &PathBuf| text(process.join("comm")).is_some_and(|name| name.starts_with("qemu") || name == "kvm");

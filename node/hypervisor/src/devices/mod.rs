@@ -9,7 +9,7 @@ pub mod pci;
 mod usb;
 
 pub use abilities::{abilities, secure_variables};
-pub use disks::is_in_a_guest;
+pub(crate) use disks::is_in_a_guest;
 pub use usb::plug;
 
 use std::{

@@ -12,7 +12,7 @@ use tokio::{
 };
 use waifud_common::mutex::lock;
 use waifud_macros::async_trait;
-use waifud_model::{ids::VmId, size::ByteSize};
+use waifud_model::{host::DeviceSource, ids::VmId, size::ByteSize};
 use waifud_storage::volumes::fake_files::{Layer, Sectors};
 
 type Result<T> = std::result::Result<T, HypervisorError>;
@@ -57,6 +57,21 @@ impl FakeHypervisor {
     /// Plants a bug: guests run before the cluster has recorded their arrival, and before Ceph has registered them.
     pub fn run_at_once(&self) {
         lock(&self.world).runs_at_once = true;
+    }
+
+    pub fn hide_open_disks(&self) {
+        lock(&self.world).hides_open_disks = true;
+    }
+
+    /// The guests that have this disk of the host open.
+    pub fn guests_with(&self, disk: &str) -> Vec<VmId> {
+        let disk = DeviceSource::Disk(disk.to_owned());
+        let world = lock(&self.world);
+        let running = world.guests.iter().filter_map(|(vm, guest)| Some((*vm, &guest.running.as_ref()?.0)));
+        running
+            .filter(|(_, spec)| spec.extras.devices.values().any(|source| *source == disk))
+            .map(|(vm, _)| vm)
+            .collect()
     }
 
     async fn take_guest(self, vm: VmId, mut line: DuplexStream) -> io::Result<()> {

@@ -104,7 +104,8 @@ impl Executor {
                 if !vm.spec.hardware.devices.is_empty() {
                     let names = vm.spec.hardware.devices.clone();
                     let sources = devices.clone();
-                    let look = waifud_tasks::spawn_blocking(move || look_at_devices(&names, sources));
+                    let hypervisor = Arc::clone(&self.hypervisor);
+                    let look = waifud_tasks::spawn_blocking(move || look_at_devices(&*hypervisor, &names, sources));
                     seen.devices = look.await.map_err(|error| StepError::Job(error.into()))?;
                 }
                 let stands_on_nothing =
@@ -212,7 +213,7 @@ impl Executor {
                 let mut _turn = None;
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
-                    _turn = refuse_shared_disks(devices).await?;
+                    _turn = refuse_shared_disks(&self.hypervisor, devices).await?;
                     if let Err(error) = self.domain_defaults.logs().begin(id) {
                         // A missing start marker in the log is no reason to leave the guest off.
                         tracing::warn!(vm = %id, %error, "could not mark a guest's start in its console's log");
@@ -382,6 +383,7 @@ impl Executor {
 /// Refuses to start a guest with a disk of the host that another one has open. That one may have lost the disk only in its record,
 /// or be no VM of this cluster. No other guest with such a disk starts until the result is dropped.
 async fn refuse_shared_disks(
+    hypervisor: &Arc<dyn Hypervisor>,
     devices: &BTreeMap<DeviceName, DeviceSource>,
 ) -> Result<Option<tokio::sync::MutexGuard<'static, ()>>, StepError> {
     static STARTS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -391,7 +393,8 @@ async fn refuse_shared_disks(
         if turn.is_none() {
             turn = Some(STARTS.lock().await);
         }
-        let look = waifud_tasks::spawn_blocking(move || devices::is_in_a_guest(&link));
+        let hypervisor = Arc::clone(hypervisor);
+        let look = waifud_tasks::spawn_blocking(move || hypervisor.is_in_a_guest(&link));
         if look.await.map_err(|error| StepError::Job(error.into()))? {
             return Err(StepError::SharedDisk(name.clone()));
         }
@@ -400,10 +403,16 @@ async fn refuse_shared_disks(
 }
 
 /// Looks at the machine, and so blocks.
-fn look_at_devices(names: &Names<DeviceName>, sources: BTreeMap<DeviceName, DeviceSource>) -> SeenDevices {
+fn look_at_devices(
+    hypervisor: &dyn Hypervisor,
+    names: &Names<DeviceName>,
+    sources: BTreeMap<DeviceName, DeviceSource>,
+) -> SeenDevices {
     let obstacle = names.iter().find_map(|name| {
-        let why =
-            sources.get(name).map_or_else(|| Some("this node has none of that name".to_owned()), devices::obstacle)?;
+        let why = sources.get(name).map_or_else(
+            || Some("this node has none of that name".to_owned()),
+            |source| hypervisor.device_obstacle(source),
+        )?;
         Some(format!("it does not start, because of its device {name}: {why}"))
     });
     let usb = sources.iter().filter_map(|(name, source)| match source {

@@ -72,6 +72,8 @@ pub enum Product {
     Backups,
     /// With VMs on Ceph, whose nodes are lost or emptied.
     Failovers,
+    /// With two VMs that take turns with a disk of their host.
+    Devices,
     /// With only the pools of a VM and of its replica.
     Rounds,
 }

@@ -39,10 +39,12 @@ pub enum Planted {
     IgnoredWatchers,
     /// A guest on Ceph runs before its clients are registered.
     RunBeforeRegister,
+    /// A guest starts without a look at who has its disk of the host open.
+    IgnoredOpenDisk,
 }
 
 impl Planted {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -59,6 +61,7 @@ impl Planted {
         Self::IgnoredLibvirt,
         Self::IgnoredWatchers,
         Self::RunBeforeRegister,
+        Self::IgnoredOpenDisk,
     ];
 
     /// The run that finds it, if that needs the whole product.
@@ -68,6 +71,7 @@ impl Planted {
             Self::SilentGap | Self::EarlyCheckpoint | Self::KeptBase => Some(Product::Replicas),
             Self::SkippedWrite => Some(Product::Backups),
             Self::IgnoredLibvirt | Self::IgnoredWatchers | Self::RunBeforeRegister => Some(Product::Failovers),
+            Self::IgnoredOpenDisk => Some(Product::Devices),
             _ => None,
         }
     }
@@ -102,6 +106,7 @@ impl Planted {
             Self::IgnoredLibvirt => "ignored-libvirt",
             Self::IgnoredWatchers => "ignored-watchers",
             Self::RunBeforeRegister => "run-before-register",
+            Self::IgnoredOpenDisk => "ignored-open-disk",
         }
     }
 }

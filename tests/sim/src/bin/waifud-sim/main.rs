@@ -63,6 +63,9 @@ struct Scenario {
     /// The same with VMs on Ceph, whose nodes are lost or emptied
     #[arg(long, group = "product")]
     failovers: bool,
+    /// The same with two VMs that take turns with a disk of their host
+    #[arg(long, group = "product")]
+    devices: bool,
     /// Simulate only the pools of a VM and of its replica, which is much quicker
     #[arg(long, group = "product")]
     rounds: bool,
@@ -79,6 +82,7 @@ impl Scenario {
             (self.replicas, Product::Replicas),
             (self.backups, Product::Backups),
             (self.failovers, Product::Failovers),
+            (self.devices, Product::Devices),
             (self.rounds, Product::Rounds),
         ];
         all.into_iter().find_map(|(is_chosen, product)| is_chosen.then_some(product))

@@ -93,6 +93,9 @@ impl Host {
         fs::write(dir.join(KEYRING), "")?;
         let hypervisor = FakeHypervisor::default();
         hypervisor.connect_files(files.clone(), dir.join("variables"));
+        if planted == Some(Planted::IgnoredOpenDisk) {
+            hypervisor.hide_open_disks();
+        }
         hypervisor.set_clock(Arc::new(SystemClock));
         hypervisor.shutdown_takes(Duration::from_millis(700));
         Ok(Self { node, dir, hypervisor, files, network: Arc::default(), outbox: Arc::default(), planted })

@@ -12,6 +12,7 @@ mod audit;
 mod backups;
 mod cluster;
 mod daemon;
+mod devices;
 mod failovers;
 mod faults;
 mod inspect;
@@ -41,11 +42,16 @@ pub(super) fn play(run: Run, scenario: Product) -> Result<Outcome> {
         Product::Replicas => replicas::steps,
         Product::Backups => backups::steps,
         Product::Failovers => failovers::steps,
+        Product::Devices => devices::steps,
         Product::Rounds => return rounds::play(run),
     };
     let mut user = User::new(Cluster::create(run, (scenario == Product::Failovers).then(Default::default))?)?;
-    // The fake Ceph stores no bytes that the ledger could check.
-    let redeem = if scenario == Product::Failovers { |_: &mut User| Ok(()) } else { User::redeem_all };
+    // The fake Ceph and the disks of hosts store no bytes that the ledger could check.
+    let redeem = if matches!(scenario, Product::Failovers | Product::Devices) {
+        |_: &mut User| Ok(())
+    } else {
+        User::redeem_all
+    };
     let violation = steps(&mut user).and_then(|()| redeem(&mut user)).err().map(|error| format!("{error:#}"));
     Ok(Outcome { seed, trace: user.cluster.trace.digest(), violation, tally: user.cluster.count() })
 }
