@@ -16,3 +16,4 @@ mod scripts;
 mod selection;
 mod terminal;
 mod trials;
+mod waits;

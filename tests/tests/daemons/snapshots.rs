@@ -160,7 +160,8 @@ async fn deletion_can_be_undone_if_the_pool_was_away_and_says_so_if_it_is_full()
         cp -a --sparse=never /run/pool/. {pool}; rm -r /run/pool"
     );
     cluster.host(2).exec("sh", ["-ec", &fill])?;
-    shows(&cluster, "delete web --dry-run", "the deletion of web cannot be undone").await
+    shows(&cluster, "delete web --dry-run", "the deletion of web cannot be undone").await?;
+    shows(&cluster, "delete web --dry-run -o json", "\"deletion_is_final\": true").await
 }
 
 /// Three nodes, and the VM `web` in the pool `big` of n2.

@@ -60,5 +60,12 @@ async fn guests_start_in_order_and_keep_their_limits() -> Result<()> {
     on(&cluster, "delete old --yes --now")?;
     on(&cluster, &format!("apply -f {}", file.path().display()))?;
     assert_eq!(ctl(&cluster, 1, &["export", "vm/old"])?, exported);
+
+    on(&cluster, "create -t tiny -n first -N n2 -m 64M --stopped --bridge br0 --macs 00:15:5d:01:02:03")?;
+    on(&cluster, "delete first --yes")?;
+    on(&cluster, "create -t tiny -n second -N n2 -m 64M --stopped --bridge br0 --macs 00:15:5d:01:02:03")?;
+    refused(&cluster, 1, &["undelete", "first"], "waifuctl set second --macs auto")?;
+    on(&cluster, "set second --macs auto")?;
+    on(&cluster, "undelete first")?;
     Ok(())
 }

@@ -42,6 +42,32 @@ fn files_may_have_several_documents_in_any_form() {
 }
 
 #[test]
+fn null_clears_only_what_can_be_empty() {
+    let empty = [
+        "description",
+        "node_labels",
+        "spread",
+        "start_after",
+        "devices",
+        "vlans",
+        "macs",
+        "time_zone",
+        "disk_rate",
+        "net_rate",
+        "video_memory",
+    ];
+    let document = |fields: String| {
+        let text = format!("kind: vm\nname: a\ntemplate: t\n{fields}");
+        read_files(&[("a.yaml", &text)], &["."]).unwrap().vms.remove(0).document
+    };
+    for field in empty {
+        assert_eq!(document(format!("{field}: null")), document(format!("{field}: ''")), "{field}");
+    }
+    assert_eq!(document("disk_iops: null".to_owned()).disk_iops, Some(0));
+    assert_eq!(document("pool:\ntpm:\nprotected:".to_owned()), document(String::new()));
+}
+
+#[test]
 fn file_paths_are_relative_to_the_document() {
     let vm = "kind: vm\nname: a\ntemplate: t\nuser_data_file: beside.yaml\nssh_keys: [ssh-rsa A]\nssh_key_files: [beside.pub]\n";
     let files = [("a.yaml", vm), ("beside.yaml", "#cloud-config\n"), ("beside.pub", KEY)];
