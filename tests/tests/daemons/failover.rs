@@ -1,12 +1,16 @@
-//! A failover together with a deletion and an undelete, for a VM that is off.
+//! A failover together with an undelete or a takeover, for a VM that is off.
 
 use super::{
-    lines::{ctl, shows},
+    lines::{attempt, ctl, shows},
     support::three_with_template,
 };
 use anyhow::Result;
+use std::fs;
 use waifud_model::observed::VmState;
-use waifud_tests::cluster::{Cluster, wait};
+use waifud_tests::{
+    cluster::{Cluster, wait},
+    lab::program,
+};
 
 /// Lets a VM on n2 fail over to n1 and back, and then to n1 while n2 is off.
 async fn fail_over(cluster: &mut Cluster) -> Result<()> {
@@ -39,5 +43,33 @@ async fn undeleted_vm_fails_over_to_its_former_node() -> Result<()> {
     wait("the drill", async || ctl(&cluster, "failover db --yes").ok()).await?;
     let vm = cluster.client(2).vm(&"db".parse()?).await?.value;
     assert_eq!((vm.node.as_str(), vm.status.state), ("n2", VmState::Stopped));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_outlasts_a_later_change_by_nodes_that_were_left_out() -> Result<()> {
+    let mut cluster = three_with_template().await?;
+    ctl(&cluster, "create -t disk -n db -m 64M -d 1G -N n2 --no-start")?;
+    ctl(&cluster, "replicate db --to n1 --every 10s")?;
+    wait("the replica", async || ctl(&cluster, "failover db --force --dry-run").ok()).await?;
+    let id = cluster.client(1).vm(&"db".parse()?).await?.value.id;
+    (1..=3).try_for_each(|node| cluster.daemon(node).kill9())?;
+    cluster.host(1).exec(program("waifud")?, ["recover", "--yes"])?;
+    cluster.start_daemon(1)?;
+    wait("the failover", async || ctl(&cluster, "failover db --force --yes").ok()).await?;
+
+    (2..=3).try_for_each(|node| cluster.start_daemon(node))?;
+    let label =
+        async || cluster.waifuctl(2, &["label", "db", "side=left-out"]).ok().filter(|done| done.status.success());
+    wait("a change", label).await?;
+    let note = cluster.host(2).path(&format!("/var/lib/waifud/records/{id}.json"));
+    wait("n2 to note it", async || fs::read_to_string(&note).ok().filter(|text| text.contains("left-out"))).await?;
+    for node in [2, 3] {
+        cluster.daemon(node).kill9()?;
+        cluster.host(node).exec(program("waifud")?, ["rejoin", "--yes"])?;
+        cluster.start_daemon(node)?;
+    }
+    shows(&cluster, "snapshot list db", "lost-").await?;
+    assert!(!attempt(&cluster, "doctor -o json")?.1.contains("waifuctl adopt"));
     Ok(())
 }

@@ -68,7 +68,9 @@ impl Notes {
         }
         if note.has_left || record.node != self.me {
             let has_moved = later.iter().flat_map(|event| &event.changes).any(|change| change.field == "node");
-            return Ok(match has_moved || has(&["adopt_vm", "delete_vm"]) {
+            // After a takeover both histories go on, so the note may be later than a failover that it does not know.
+            let has_failed_over = record.moves.epoch > was.moves.epoch;
+            return Ok(match has_moved || has_failed_over || has(&["adopt_vm", "delete_vm"]) {
                 true => Comparison::Settled,
                 false if note.has_left => Comparison::Left,
                 false => Comparison::Ahead(Lead::Disks),
