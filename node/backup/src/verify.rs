@@ -97,6 +97,14 @@ impl Repository {
         Err(BackupError::Damaged(format!("the backup cannot be restored completely: {damage}; {remedy}")))
     }
 
+    /// Marks the packs in which a chunk is damaged, so that the next backup does not rely on them.
+    pub(crate) fn mark_chunk(&self, id: Id, index: &Index, control: &Control) -> Result<()> {
+        let mut found = Findings::default();
+        found.read(self, index, BlobKind::Data, id, control)?;
+        self.check_identity(control)?;
+        self.mark_damaged(&found.damaged_packs, index, control)
+    }
+
     pub(crate) fn mark_damaged(&self, packs: &BTreeSet<Id>, index: &Index, control: &Control) -> Result<()> {
         let marker =
             IndexFile { packs: Some(Vec::new()), damaged_packs: packs - &index.damaged_packs, ..IndexFile::default() };

@@ -49,6 +49,18 @@ fn flipped_bit_is_found_and_healed_by_the_next_backup() {
 }
 
 #[test]
+fn damage_that_a_restore_finds_is_stored_again() {
+    let (dir, _, repository) = in_directory();
+    let disk = noise(10_000);
+    let first = store(&repository, &disk).unwrap();
+    let [data, _] = packs(dir.path()).try_into().unwrap();
+    fs::write(&data, vec![0; fs::read(&data).unwrap().len()]).unwrap();
+    assert_fails!(restore(&repository, &first), Damaged(_));
+    let second = store(&repository, &disk).unwrap();
+    assert_eq!(restore(&repository, &second).unwrap(), disk);
+}
+
+#[test]
 fn missing_and_short_packs_are_damage() {
     let (dir, _, repository) = in_directory();
     let control = Control::default();
