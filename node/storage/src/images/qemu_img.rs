@@ -127,12 +127,13 @@ pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, 
     spawn_with(program, arguments, files, budget, [Stdio::null(), Stdio::piped()]).await
 }
 
-/// Runs `qemu-nbd` with its socket on standard output, and ends it if standard input closes without a line.
+/// Runs `qemu-nbd` with its socket on standard output, and ends it if standard input closes without a line. While it starts, it
+/// would forget a SIGTERM.
 ///
 /// It may not create a socket, so it gets one as from systemd: as descriptor 3 (sd_listen_fds(3)). With these thresholds,
 /// malloc reuses the buffer of a request instead of mapping new pages for each (mallopt(3)).
 const NBD_SCRIPT: &str = "exec 3<&1 4<&0 < /dev/null >&2
-    { read -r _ <&4 || kill $$; } 3<&- &
+    { read -r _ <&4 || kill -KILL $$; } 3<&- &
     export MALLOC_MMAP_THRESHOLD_=33554432 MALLOC_TRIM_THRESHOLD_=67108864 LISTEN_PID=$$ LISTEN_FDS=1
     exec qemu-nbd \"$@\" 4<&-";
 
