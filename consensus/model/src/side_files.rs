@@ -113,16 +113,21 @@ pub const TREE: SideFile = SideFile {
     path: "volumes/*.tree.json",
     holds: "which files make up a VM's disks and snapshots",
     is_json: true,
-    damage: Fails { effect: "its VM does not start", remedy: "put it back from a copy, or restore a backup of the VM" },
+    damage: Fails {
+        effect: "its VM does not start",
+        remedy: "put it back from a copy. Otherwise, on the VM's own node, use its replica or restore a backup. On the \
+                 node of its replica: waifuctl replicate VM --off; delete what waifuctl disk list --unclaimed shows of it \
+                 here; waifuctl replicate VM",
+    },
 };
 pub const DELETED_VM: SideFile = SideFile {
     path: "volumes/deleted/*/vm.json",
     holds: "the last record of a deleted VM",
     is_json: true,
     damage: Fails {
-        effect: "deleted VMs cannot be listed",
-        remedy: "delete it; its VM cannot be undeleted then. Files that you move from deleted/ID to the top of \
-                 their pool are listed as unclaimed, for waifuctl disk to-vm",
+        effect: "its VM cannot be undeleted, and no deleted disks expire",
+        remedy: "waifud writes it again within a minute if it still knows the VM. Otherwise put it back from a copy; \
+                 or save the files that you need from deleted/ID, and delete it",
     },
 };
 pub const RUN_TIME: SideFile = SideFile {

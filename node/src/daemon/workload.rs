@@ -41,7 +41,7 @@ const NETWORK_AGAIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
-    #[error("{path} could not be created")]
+    #[error("{path} cannot be used")]
     Directory { path: PathBuf, source: io::Error },
     #[error("the disks' directory cannot be used")]
     Volumes(#[from] VolumeError),

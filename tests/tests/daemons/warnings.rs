@@ -25,8 +25,14 @@ async fn options_count_and_surprises_are_named() -> Result<()> {
     let routes: serde_json::Value = serde_json::from_str(&ctl(cluster, "net list --routes -o json")?)?;
     assert_eq!(routes[0]["via"], cluster.host(1).address().to_string());
 
-    let address = vm("db").await?.ip;
+    let db = vm("db").await?;
+    let address = db.ip;
     ctl(cluster, "delete db --yes")?;
+    let record = cluster
+        .host(db.node.as_str()[1..].parse()?)
+        .path(&format!("/var/lib/waifud/volumes/deleted/{}/vm.json", db.id));
+    std::fs::write(&record, "{")?;
+    wait("the record to be mended", async || std::fs::read(&record).ok().filter(|bytes| bytes.len() > 1)).await?;
     ctl(cluster, &format!("create -t disk -m 64M -d 16M --no-start --address {address}"))?;
     assert!(ctl(cluster, "undelete db")?.contains("it has a new address"));
 

@@ -69,6 +69,8 @@ impl NodeDisks {
         let pools = self.pools().await?;
         let began = Instant::now();
         let counted = self.with_deleted(move |deleted| deleted.add_run_time(run)).await;
+        let notes = Arc::clone(&self.unused_disks.storage.jobs().await?.notes);
+        self.with_deleted(move |deleted| deleted.mend(|vm| notes.deleted(vm))).await?;
         let (run_time, all) = self.with_deleted(|deleted| Ok((deleted.run_time(), deleted.list()?))).await?;
         let disks = if pools.statuses().await.iter().any(is_full) { pools.deleted_disks().await? } else { Vec::new() };
         for (id, record) in all {

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 use waifud_common::{
+    causes::chain,
     clock::{Clock as _, SystemClock},
     files,
     mutex::lock,
@@ -76,6 +77,19 @@ impl Deleted {
         }
         found.sort_unstable_by_key(|(id, record)| (record.run_time, *id));
         Ok(found)
+    }
+
+    /// Writes each damaged record again whose VM is `known`. Its retention time begins again.
+    pub fn mend(&self, known: impl Fn(VmId) -> Option<Vm>) -> Result<()> {
+        for id in names_in(&self.0)?.iter().filter_map(|name| name.parse().ok()) {
+            if let Err(error) = self.find(id)
+                && let Some(vm) = known(id)
+            {
+                tracing::warn!(vm = %id, error = chain(&error), "writing the record of a deleted VM again");
+                self.write(id, &Record { deleted_at: SystemClock.now(), run_time: self.run_time(), vm: Some(vm) })?;
+            }
+        }
+        Ok(())
     }
 
     /// For lists that people read, where one damaged record must not hide the others.

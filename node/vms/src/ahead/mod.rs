@@ -118,6 +118,11 @@ impl Notes {
         Ok(self.judge(view, &note, None)?.lead().map(|_| note.vm.clone()))
     }
 
+    /// The record by which this node has deleted a VM.
+    pub fn deleted(&self, vm: VmId) -> Option<Vm> {
+        self.of(vm).map(|note| note.vm.clone()).filter(|vm| vm.phase == Phase::Deleting && vm.node == self.me)
+    }
+
     /// The newest epoch of a VM that this node knows, and its owner then. An older state lacks the last failovers.
     pub(crate) fn last_owner(&self, record: &Vm) -> (u32, NodeId) {
         let noted = self.of(record.id).map(|note| (note.vm.moves.epoch, note.vm.node));
