@@ -179,6 +179,9 @@ async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Res
     };
     context.progress.done(&format!("vm {} is on {}", vm.name, vm.node), &reasons(&created.placement));
     let mut difference = compare(&wanted.document, &vm);
+    if difference.update.firmware == Some(Firmware::Bios) && vm.hardware.secure_boot {
+        difference.update.secure_boot = Some(wanted.document.secure_boot.unwrap_or(false));
+    }
     if is_held || (wanted.document.os.is_some() && difference.update != VmUpdate::default()) {
         difference.running = starts.then_some(true);
         let name = vm.name.clone();

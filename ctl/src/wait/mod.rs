@@ -161,6 +161,7 @@ async fn watch(
     let mut reported = None;
     let (mut was_silent, mut is_first) = (false, true);
     let mut was_unreachable = false;
+    let mut has_named_libvirt = false;
     let mut host = context.client.endpoint().clone();
     loop {
         seen(&vm);
@@ -171,6 +172,13 @@ async fn watch(
         let is_held = vm.status.state == VmState::Preparing && start.elapsed() >= LAST_PAUSE;
         if let Some(why) = vm.status.held.as_ref().filter(|why| is_held && reported.as_ref() != Some(*why)) {
             context.hint(&format!("{} waits: {}", vm.name, reported.insert(why.clone())));
+        }
+        if vm.status.state == VmState::Unknown
+            && !was_silent
+            && start.elapsed() >= LAST_PAUSE
+            && !std::mem::replace(&mut has_named_libvirt, true)
+        {
+            context.hint(&format!("{} waits: libvirt on {} does not answer; see waifuctl doctor", vm.name, vm.node));
         }
         let verdict = verdict(goal, before, &vm);
         match &verdict {

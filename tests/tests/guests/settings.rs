@@ -60,6 +60,11 @@ async fn guests_start_in_order_and_keep_their_limits() -> Result<()> {
     on(&cluster, "delete old --yes --now")?;
     on(&cluster, &format!("apply -f {}", file.path().display()))?;
     assert_eq!(ctl(&cluster, 1, &["export", "vm/old"])?, exported);
+    std::fs::write(
+        &file,
+        "{kind: vm, name: bios, template: tiny, memory: 64M, os: windows, firmware: bios, running: false}",
+    )?;
+    on(&cluster, &format!("apply -f {}", file.path().display()))?;
 
     on(&cluster, "create -t tiny -n first -N n2 -m 64M --stopped --bridge br0 --macs 00:15:5d:01:02:03")?;
     on(&cluster, "delete first --yes")?;

@@ -26,6 +26,7 @@ async fn moves_replicas_and_restores_go_elsewhere() -> Result<()> {
     wait("the news", async || refused(cluster, 1, &dry_run, "n2 cannot reach its libvirt").ok()).await?;
     assert!(on("migrate db --dry-run")?.contains("n3"));
     refused(cluster, 1, &["snapshot", "create", "web", "one"], "on n2: the hypervisor")?;
+    refused(cluster, 1, &["wait", "web", "--for", "stopped", "--timeout", "8s"], "libvirt on n2 does not answer")?;
     on("replicate db")?;
     let replica = cluster.client(1).vm(&"db".parse()?).await?.value.status.replica;
     assert_eq!(replica.map(|replica| replica.node), Some("n3".parse()?));

@@ -45,12 +45,12 @@ macro_rules! defaults {
 }
 
 /// Lets `null` clear each setting that is empty by default. Others, such as `pool` and `tpm`, have nothing to clear, and a
-/// forgotten value must not change them.
+/// forgotten value must not change them. Nor may it delete `disks`.
 pub(super) fn clear_nulls(tree: &mut Tree) {
-    for (field, default) in vm_setting_names! { (defaults) {} all } {
-        if let Some(value @ Value::Null) = tree.value.get_mut(field)
-            && (default == "" || default == 0)
-        {
+    let plain =
+        vm_setting_names! { (defaults) {} all }.into_iter().filter(|(_, default)| default == "" || default == 0);
+    for (field, default) in plain.chain([("labels", json!({})), ("bridges", json!([])), ("ssh_keys", json!([]))]) {
+        if let Some(value @ Value::Null) = tree.value.get_mut(field) {
             *value = default;
         }
     }

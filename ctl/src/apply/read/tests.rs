@@ -64,7 +64,8 @@ fn null_clears_only_what_can_be_empty() {
         assert_eq!(document(format!("{field}: null")), document(format!("{field}: ''")), "{field}");
     }
     assert_eq!(document("disk_iops: null".to_owned()).disk_iops, Some(0));
-    assert_eq!(document("pool:\ntpm:\nprotected:".to_owned()), document(String::new()));
+    assert_eq!(document("labels:".to_owned()), document("labels: {}".to_owned()));
+    assert_eq!(document("disks:\npool:\ntpm:\nprotected:".to_owned()), document(String::new()));
 }
 
 #[test]
