@@ -8,7 +8,7 @@ use anyhow::Result;
 use std::fs;
 use waifud_model::observed::VmState;
 use waifud_tests::{
-    cluster::{Cluster, wait},
+    cluster::{Cluster, SOON, wait},
     lab::program,
 };
 
@@ -58,12 +58,15 @@ async fn failover_outlasts_a_later_change_by_nodes_that_were_left_out() -> Resul
     cluster.start_daemon(1)?;
     wait("the failover", async || ctl(&cluster, "failover db --force --yes").ok()).await?;
 
+    // Otherwise the change might go to n1, which they know as their leader.
+    cluster.daemon(1).terminate(SOON)?;
     (2..=3).try_for_each(|node| cluster.start_daemon(node))?;
     let label =
         async || cluster.waifuctl(2, &["label", "db", "side=left-out"]).ok().filter(|done| done.status.success());
     wait("a change", label).await?;
     let note = cluster.host(2).path(&format!("/var/lib/waifud/records/{id}.json"));
     wait("n2 to note it", async || fs::read_to_string(&note).ok().filter(|text| text.contains("left-out"))).await?;
+    cluster.start_daemon(1)?;
     for node in [2, 3] {
         cluster.daemon(node).kill9()?;
         cluster.host(node).exec(program("waifud")?, ["rejoin", "--yes"])?;
