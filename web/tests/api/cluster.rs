@@ -267,6 +267,6 @@ async fn both_sides_of_a_takeover_warn() {
         }
         assert!(node.get("/api/v1/vms").await.header("waifu-warning").contains(expected));
         let planned = node.call(delete("/api/v1/vms/web-1?dry_run=true")).await;
-        assert!(planned.status.is_success() && !planned.header("waifu-warning").contains(expected));
+        assert!(planned.status.is_success() && planned.header("waifu-warning").contains(expected));
     }
 }
