@@ -140,7 +140,9 @@ pub const OLD_COPY: SideFile = SideFile {
     path: "volumes/moved/*.json",
     holds: "whose copy a move has left in `moved/ID`",
     is_json: true,
-    damage: Skipped("that copy is kept, but not listed; it may have snapshots that exist nowhere else"),
+    damage: Skipped(
+        "it is written again within a minute; the copy is then listed under its VM's id, and never expires",
+    ),
 };
 pub const POOL_CLAIM: SideFile = SideFile {
     path: "volumes.made/*.claim",

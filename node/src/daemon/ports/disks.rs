@@ -104,6 +104,7 @@ impl NodeDisks {
                 tracing::info!(vm = %departure.vm, "deleted the copy that a move had left behind");
             }
         }
+        pools.mend_departures().await?;
         counted
     }
 

@@ -14,7 +14,10 @@ use crate::volumes::{
     work::{Result, names_in, on_thread, unlink},
 };
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     mutex::lock,
@@ -153,8 +156,31 @@ impl Pools {
         Ok(all)
     }
 
+    /// Gives a new record to each copy whose record is damaged, or that has files but no record in the default pool, so that
+    /// it is listed. Nothing says whether it has snapshots that were left behind, so it never expires.
+    pub async fn mend_departures(&self) -> Result<()> {
+        // The names come first: a move writes its record before it sets anything aside.
+        let names = on_thread(&self.dir.join(MOVED), |dir| names_in(dir)).await?;
+        let mut ids: BTreeSet<TaskId> =
+            names.iter().filter_map(|name| name.trim_end_matches(".json").parse().ok()).collect();
+        for recorded in on_thread(&self.dir, |dir| departures_in(dir)).await? {
+            ids.remove(&recorded.id);
+        }
+        for id in ids {
+            let disks = self.in_copy(id).await?;
+            if let Some(disk) = disks.iter().find(|disk| lock(&self.default.share).has(disk.vm)) {
+                self.note_departure(id, (disk.vm, disk.vm.into()), true).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub async fn departed_disks(&self, departure: &Departure) -> Result<Vec<DiskFile>> {
-        let mut items = self.items(Area::Moved(departure.id)).await?;
+        self.in_copy(departure.id).await
+    }
+
+    async fn in_copy(&self, id: TaskId) -> Result<Vec<DiskFile>> {
+        let mut items = self.items(Area::Moved(id)).await?;
         items.retain(|item| !item.pool.is_outside());
         Ok(items)
     }

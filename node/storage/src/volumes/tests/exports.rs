@@ -63,6 +63,30 @@ async fn any_snapshot_unclaimed_disk_and_copy_of_a_move_is_exported() {
 }
 
 #[tokio::test]
+async fn copy_of_a_move_is_listed_again_without_its_record() {
+    let node = Node::new();
+    let pools = &node.pools;
+    let mut vm = node.vm().await;
+    node.add_disk(&mut vm, Default::default()).await;
+    node.write(&vm, 1, 1).await;
+    pools.depart(TaskId::from_random(1), (vm.id, vm.name.clone()), &DiskSet::of(&vm), false).await.unwrap();
+    let intact = pools.departures().await.unwrap();
+    pools.mend_departures().await.unwrap();
+    assert_eq!(pools.departures().await.unwrap(), intact);
+
+    let record = node.dir.path().join(format!("volumes/moved/{}.json", intact[0].id));
+    for is_gone in [false, true] {
+        if is_gone { std::fs::remove_file(&record) } else { std::fs::write(&record, "{") }.unwrap();
+        assert_eq!(pools.departures().await.unwrap(), []);
+        pools.mend_departures().await.unwrap();
+        let copy = pools.departures().await.unwrap().remove(0);
+        assert!(copy.has_snapshots, "it must not expire");
+        let root = pools.in_leftover(Leftover::Departure(copy), None, None).await;
+        assert_eq!(exported(&node, root, ImageFormat::Raw).await, [IMAGE, 1, 0, 0]);
+    }
+}
+
+#[tokio::test]
 async fn qemu_accepts_exports_of_empty_odd_and_huge_disks() {
     let huge = ["write -P 1 0 1k", "write -P 2 511M 2M", "write -P 3 4500G 4k"];
     for (size, writes) in [("1M", &[][..]), ("66048", &["write -P 1 64k 512"]), ("5T", &huge)] {
