@@ -128,7 +128,8 @@ impl UnusedDisks {
     }
 }
 
-fn judge(unused: &[(String, ByteSize)]) -> Finding {
+fn judge(disks: &[(DiskFile, Owner)]) -> Finding {
+    let unused = unused(disks);
     if unused.is_empty() {
         return Finding::well(Check::Other, "every VM disk here is used by a VM of this node");
     }
@@ -143,7 +144,7 @@ fn judge(unused: &[(String, ByteSize)]) -> Finding {
             count => format!("{count} disks that no VM of this node uses take {total}: {}{more}", shown.join(", ")),
         },
         "no user asked for their deletion, so waifud keeps them: they may hold the only copy of a VM's data",
-        if unused.iter().any(|(disk, _)| disk.contains(ADOPT)) {
+        if disks.iter().any(|(_, owner)| matches!(owner, Owner::Adoptable(_))) {
             ADOPT
         } else {
             "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Save one: waifuctl disk export FILE --to saved.qcow2. \
@@ -182,7 +183,7 @@ impl Probe for UnusedDisks {
             let pools = self.storage.jobs().await?.pools.statuses().await;
             let shared =
                 pools.iter().filter(|pool| pool.is_shared).filter_map(|pool| remains(&pool.settings.name, &disks));
-            Ok::<_, Box<dyn Error + Send + Sync>>(shared.chain([judge(&unused(&disks))]).collect())
+            Ok::<_, Box<dyn Error + Send + Sync>>(shared.chain([judge(&disks)]).collect())
         };
         let found = look.await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, error.to_string())]);
         found.into_iter().map(|finding| finding.about(self.topic())).collect()
@@ -217,9 +218,9 @@ mod tests {
             _ => Owner::Unknown(None),
         };
         let owned = |n, is_kept| (disk(n, is_kept), owner(n));
-        let well = judge(&unused(&[owned(1, false), owned(3, false)]));
+        let well = judge(&[owned(1, false), owned(3, false)]);
         assert_eq!(well.verdict, Verdict::Well, "{well:?}");
-        let found = judge(&unused(&[owned(1, false), owned(1, true), owned(2, false), owned(4, false)]));
+        let found = judge(&[owned(1, false), owned(1, true), owned(2, false), owned(4, false)]);
         assert_eq!(
             found.seen,
             format!(
@@ -231,5 +232,7 @@ mod tests {
             )
         );
         assert!(found.remedy.is_some_and(|remedy| remedy.contains("waifuctl disk attach")));
+        let adoptable = judge(&[owned(4, false), (disk(5, false), Owner::Adoptable(name()))]);
+        assert_eq!(adoptable.remedy.as_deref(), Some(ADOPT));
     }
 }
