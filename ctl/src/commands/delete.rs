@@ -43,6 +43,12 @@ pub(crate) struct Args {
     disks: bool,
 }
 
+impl Args {
+    fn erases_files_of(&self, vm: &Vm) -> bool {
+        self.disks && vm.hardware.has_user_disks()
+    }
+}
+
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     let selected = args.selection.find(context).await?;
     let mut ends = selected.ends;
@@ -71,12 +77,11 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     for vm in &vms {
         user_disks::before_delete(context, vm, args.disks).await;
     }
-    let with_disks = |vm: &Vm| args.disks && vm.hardware.has_user_disks();
     if args.dry_run {
-        return dry(context, vms, ends).await;
+        return dry(context, args, vms, ends).await;
     }
     if !vms.is_empty() && !args.force {
-        let undone = if is_final || vms.iter().any(with_disks) {
+        let undone = if is_final || vms.iter().any(|vm| args.erases_files_of(vm)) {
             "This cannot be undone."
         } else if context.client.session().await.is_ok_and(|session| session.value.scope != Default::default()) {
             "Only an administrator can bring them back, for a while."
@@ -88,7 +93,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     // Sends all requests before waiting for the first, so that the VMs are deleted at the same time.
     let mut asked = Vec::new();
     for vm in vms {
-        let answer = if with_disks(&vm) {
+        let answer = if args.erases_files_of(&vm) {
             wait::accepted(context.client.delete_vm_with_disks(&vm.name)).await
         } else if args.now {
             wait::accepted(context.client.delete_vm_now(&vm.name)).await
@@ -132,13 +137,16 @@ async fn list_snapshots(context: &Context, vms: &[Vm]) {
 }
 
 /// Asks the cluster about each VM, and shows those that would be deleted.
-async fn dry(context: &Context, vms: Vec<Vm>, mut ends: Vec<Exit>) -> Result<(), Failure> {
+async fn dry(context: &Context, args: &Args, vms: Vec<Vm>, mut ends: Vec<Exit>) -> Result<(), Failure> {
     let mut selected = Vec::new();
     for vm in vms {
         match context.client.preview_delete(&vm.name).await {
             Ok(answer) => {
                 let vm = context.value(answer);
                 context.hint(&format!("would delete {} with {}", summary(&vm), disks(&vm)));
+                if args.now || args.erases_files_of(&vm) || vm.status.deletion_is_final == Some(true) {
+                    context.hint("that could not be undone");
+                }
                 selected.push(vm);
                 ends.push(Exit::Done);
             }

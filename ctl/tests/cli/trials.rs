@@ -46,6 +46,9 @@ async fn dry_run_reports_protected_vms() {
         "{}",
         ended.err
     );
+    assert!(!ended.err.contains("undone"), "{}", ended.err);
+    let at_once = fake.run(&["delete", "--dry-run", "--now", "web-1"]).await;
+    assert!(at_once.err.contains("that could not be undone"), "{}", at_once.err);
     let earnest = fake.run(&["delete", "db-1"]).await;
     assert_eq!(earnest.code, 1, "it is refused before the prompt: {}", earnest.err);
     assert!(earnest.err.contains("[protected]") && !earnest.err.contains("--yes"), "{}", earnest.err);

@@ -34,7 +34,7 @@ pub(super) fn describe(vm: &VmName, error: &ConsoleError) -> Problem {
         ConsoleError::Silent => Problem::new(
             ProblemCode::Busy,
             format!(
-                "libvirt on the node of {vm} does not answer, so its console cannot be opened; the guest keeps running"
+                "libvirt on the node of {vm} does not answer, so its console cannot be opened; that does not affect the guest"
             ),
         )
         .with_remedy(format!("try again; to see its earlier output: waifuctl logs {vm}")),

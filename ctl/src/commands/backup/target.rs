@@ -10,7 +10,7 @@ use crate::{
     output, secret, wait,
 };
 use std::path::{Path, PathBuf};
-use waifud_api::backup::{BackupTargetSet, RecoverySheet, SheetError};
+use waifud_api::backup::{BackupTarget, BackupTargetSet, RecoverySheet, SheetError};
 use waifud_model::{name::TargetName, size::ByteSize};
 
 #[derive(Debug, clap::Subcommand)]
@@ -93,7 +93,7 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let target =
                 follow(context, &phase, &format!("target/{name}"), context.client.prune_backup_target(&name)).await?;
             let freed = target.freed.map(|freed| format!("{freed} freed; ")).unwrap_or_default();
-            phase.done(&format!("{name} is pruned"), &format!("{freed}it has {} backups", target.backups));
+            phase.done(&format!("{name} is pruned"), &format!("{freed}{}", content(&target)));
             Ok(())
         }
         Command::Remove { name } => {
@@ -153,7 +153,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
             format!("waifuctl backup target remove {name}"),
         ));
     }
-    phase.done(&format!("{name} is a backup target"), &format!("it has {} backups", target.backups));
+    phase.done(&format!("{name} is a backup target"), &content(&target));
     if target.location.starts_with('/') && context.client.nodes().await?.value.len() > 1 {
         context.hint("every node needs this directory at the same path; waifuctl doctor checks that");
     }
@@ -190,4 +190,8 @@ async fn sheet(context: &Context, name: &TargetName) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+fn content(target: &BackupTarget) -> String {
+    format!("it has {} backup{}", target.backups, if target.backups == 1 { "" } else { "s" })
 }
