@@ -126,7 +126,7 @@ suite tools slow 12 ctl/{ansible,src/commands/inventory.rs} node/backup/src/noti
 	tests/lab/contract.sh tests/tests/{daemons/alerts,guests/tools}.rs crate:lettre
 tools() { tests/lab/contract.sh tools; }
 
-suite packages slow 10 node/package ':!node/package/monitoring' {ctl,node}/Cargo.toml 'tests/lab/package*'
+suite packages slow 10 node/package ':!node/package/monitoring' {ctl,node}/Cargo.toml consensus/model/src/side_files.rs 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
 suite older_upgrades release 40
