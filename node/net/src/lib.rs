@@ -111,7 +111,7 @@ pub struct Attachment {
 pub trait GuestNetwork: Send + Sync + Debug {
     /// Reserves `ip` for `mac`. An existing reservation with the same IP or MAC address is replaced: the replicated
     /// state assigns nothing twice, so it must be stale. Names are not set here but served by
-    /// [`names`](crate::names), because a DHCP server remembers them for as long as its leases, even if the VM is
+    /// [`names`], because a DHCP server remembers them for as long as its leases, even if the VM is
     /// deleted. After a failure the call may be repeated.
     async fn reserve(&self, vm: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError>;
 
