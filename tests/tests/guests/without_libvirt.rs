@@ -1,11 +1,13 @@
-//! Each choice of a node avoids one whose libvirt is down.
+//! Each choice of a node avoids one whose libvirt is down, and commands that pile up there lose nothing.
 
 use super::{
     cells::{expect, write},
     guest::Guest,
-    support::{ctl, refused, three_with_tiny, tiny},
+    support::{ctl, refused, three_with_tiny, tiny, until},
 };
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use std::fs;
+use waifud_model::observed::VmState;
 use waifud_tests::{cluster::wait, lab::BackupTargets};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,4 +41,30 @@ async fn moves_replicas_and_restores_go_elsewhere() -> Result<()> {
     wait("the old guest to be cut off", async || is_cut_off().then_some(())).await?;
     cluster.host(2).libvirtd_start()?;
     wait("the old guest to end", async || old.process(cluster).is_none().then_some(())).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_that_overtakes_a_restore_keeps_the_uefi_variables() -> Result<()> {
+    let cluster = &three_with_tiny().await?;
+    let on = |line: &str| ctl(cluster, 1, &Vec::from_iter(line.split(' ')));
+    on("create -t tiny -n efi -m 256M -N n1 --no-start")?;
+    on("snapshot create efi bios")?;
+    on("set efi --firmware uefi")?;
+    on("start efi --no-wait")?;
+    let id = until(&cluster.client(1), "efi", VmState::Running).await?.id;
+    on("stop efi --force")?;
+    let file = cluster.host(1).path(&format!("/var/lib/libvirt/qemu/nvram/{id}_VARS.fd"));
+    let variables = fs::read(&file)?;
+
+    cluster.host(1).libvirtd_kill()?;
+    on("snapshot restore efi bios --yes --no-wait")?;
+    on("delete efi --yes --no-wait")?;
+    cluster.host(1).libvirtd_start()?;
+    wait("the deletion", async || on("list -o name").ok().filter(|names| names.trim().is_empty())).await?;
+    on("undelete efi")?;
+    let snapshots = on("snapshot list efi -o name")?;
+    let before = snapshots.lines().find(|name| name.contains("before-")).context("no snapshot has the old disk")?;
+    on(&format!("snapshot restore efi {before} --yes"))?;
+    assert!(fs::read(&file).ok() == Some(variables), "the old disk has lost its variables");
+    Ok(())
 }

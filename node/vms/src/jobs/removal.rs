@@ -23,8 +23,15 @@ impl Jobs {
         if self.hypervisor.find(vm.id).await?.is_none() {
             return Ok(());
         }
-        let variables = Some(self.variables(vm.id, vm.disk_life).await?).filter(|variables| !variables.is_empty());
-        Ok(self.pools.set_waiting_variables(vm.id, vm.disk_life, variables).await?)
+        // If the deletion has overtaken a restore, the replaced root disk becomes a snapshot only after the undelete.
+        let places = self.pools.places(vm.id).await?;
+        let replaced = vm.history.replaced.iter().map(|disks| disks.disk_life);
+        let unsaved: Vec<_> = replaced.filter(|life| places.contains_key(&Which::Root(*life))).collect();
+        for life in unsaved.into_iter().chain([vm.disk_life]) {
+            let variables = Some(self.variables(vm.id, life).await?).filter(|variables| !variables.is_empty());
+            self.pools.set_waiting_variables(vm.id, life, variables).await?;
+        }
+        Ok(())
     }
 
     /// Gives each detached disk the id of no VM, because everything with this VM's id goes with it. Fails while the pool

@@ -20,8 +20,10 @@ pub(super) fn delete(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &Guest
         plan.steps.insert(usize::from(plan.steps.first() == Some(&Step::ForceStop)), Step::RemoveVolumes);
     }
     let hardware = &vm.spec.hardware;
-    let has_variables =
-        (hardware.firmware == Firmware::Uefi || hardware.tpm) && !vm.delete_now && seen.domain.is_some();
+    let needs_variables = hardware.firmware == Firmware::Uefi
+        || hardware.tpm
+        || vm.history.replaced.iter().any(|disks| disks.firmware == Firmware::Uefi || disks.tpm);
+    let has_variables = needs_variables && !vm.delete_now && seen.domain.is_some();
     if vm.removal.is_some() || !vm.history.detached.is_empty() || has_variables {
         // The node has notes of such a VM even if it has no disks. A released one's domain is gone after the hand-over.
         plan.steps.retain(|step| *step != Step::RemoveVolumes && !(vm.is_released() && *step == Step::Undefine));
