@@ -15,6 +15,7 @@ use crate::{
     request::{
         extract::{Path, Query},
         idempotency::Keyed,
+        planned::{PlannedHeader, with_planned},
         vm_ref::VmRef,
     },
     view,
@@ -166,6 +167,7 @@ pub(super) async fn restore(
     request: OwnerRequest,
     Path(id): Path<Sha256>,
     Query(mut query): Query<RestoreQuery>,
+    planned: PlannedHeader,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let app = request.app.clone();
@@ -180,9 +182,11 @@ pub(super) async fn restore(
         if let Some(node) = query.node.clone().filter(|node| *node != app.name) {
             return request.pass_to(&caller, node).await;
         }
-        let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query).await?;
+        let mut planned = planned.only_if(query.dry_run);
+        let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query, &mut planned).await?;
         if query.dry_run {
-            return Ok(changed(StatusCode::OK, restore::run(&app, &caller.scope, None, plan).await?));
+            let shown = restore::run(&app, &caller.scope, None, plan).await?;
+            return Ok(with_planned(&planned, changed(StatusCode::OK, shown)));
         }
         if plan.node != app.name {
             return request.pass_to(&caller, plan.node).await;

@@ -144,14 +144,22 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
     if chosen.is_empty() && !can_fail_over {
         context.hint("no lost VM has a backup");
     }
-    if dry_run || chosen.is_empty() {
-        return Ok(());
+    let mut ends = Vec::new();
+    let mut plans = Vec::new();
+    for backup in &chosen {
+        match show_plan(context, backup, query).await {
+            Ok(plan) => plans.push((backup, plan)),
+            Err(failure) => ends.push(end(context, Err(failure), chosen.len())?),
+        }
+    }
+    if dry_run || plans.is_empty() {
+        ends.extend(plans.iter().map(|_| Exit::Done));
+        return wait::ended(&ends);
     }
     let question =
         "Restore these VMs? Those that the cluster still has are switched off and renamed; they keep their disks.";
     confirm::agree(context, question).await?;
-    let mut ends = Vec::new();
-    for backup in &chosen {
+    for (backup, plan) in plans {
         // An earlier restore may have taken hours, in which the node has returned.
         if let Some(name) = &backup.vm
             && !find().await?.iter().any(|status| status.vm == backup.vm)
@@ -159,7 +167,7 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
             context.hint(&format!("{name} is back, and is left as it is"));
             continue;
         }
-        ends.push(end(context, restore(context, backup, query, &[]).await.map(drop), chosen.len())?);
+        ends.push(end(context, restore(context, backup, query, &plan.notes).await.map(drop), chosen.len())?);
     }
     wait::ended(&ends)
 }

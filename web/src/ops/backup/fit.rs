@@ -3,7 +3,10 @@
 use crate::{app::App, ops::place, problem::Failure};
 use waifud_control::{
     error::ControlError,
-    placement::candidates::{self, Need},
+    placement::{
+        candidates::{self, Need},
+        planned::Planned,
+    },
 };
 use waifud_model::{
     failover::{FailoverPolicy, NODES_MIN},
@@ -28,6 +31,7 @@ pub(super) struct Wishes {
     pub(super) replaces: Option<VmId>,
     /// The pool that all disks must get.
     pub(super) pool: Option<PoolName>,
+    pub(super) planned: Planned,
 }
 
 /// Something that a VM can give up, and the note for the user.
@@ -115,7 +119,8 @@ pub(super) async fn choose(
 }
 
 async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeName>) -> Result<Decision, Failure> {
-    let need = Need { starts: wishes.starts, replaces: wishes.replaces, ..Need::default() };
+    let need =
+        Need { starts: wishes.starts, replaces: wishes.replaces, planned: wishes.planned.clone(), ..Need::default() };
     let (mut candidates, _) = candidates::all(app, spec, need).await?;
     let mut bridges = spec.hardware.bridges.clone();
     // On its own node, an imported VM may stay on bridges that the node does not offer.

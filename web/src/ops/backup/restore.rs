@@ -18,6 +18,7 @@ use waifud_api::{
 use waifud_consensus::state::{ReadError, View};
 use waifud_control::{
     error::ControlError,
+    placement::planned::Planned,
     ports::{BackupsError, draw},
     propose::{self, Author, Done, vm_of},
 };
@@ -89,7 +90,12 @@ fn free_name(view: &View<'_>, name: &VmName) -> Result<VmName, ReadError> {
     Ok(name.clone())
 }
 
-pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Result<Plan, Failure> {
+pub(crate) async fn plan(
+    app: &App,
+    backup: Backup,
+    query: &RestoreQuery,
+    planned: &mut Planned,
+) -> Result<Plan, Failure> {
     if backup.of.is_none() {
         let why = "this is a backup of the cluster's state; waifud restore creates a cluster from it";
         return Err(BackupsError::Invalid(why.to_owned()).into());
@@ -119,6 +125,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         preferred: None,
         replaces: holder.as_ref().map(|(old, _)| old.id),
         pool: query.pool.clone(),
+        planned: planned.clone(),
     };
     if let Some((old, _)) = &holder {
         if old.guest_id() != was.guest_id() {
@@ -220,6 +227,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         };
         notes.push(format!("{renamed} keeps the snapshots; {power}its labels and schedules go to the restored VM"));
     }
+    planned.create(vm.node, &vm.spec, wishes.starts);
     Ok(Plan { backup, command, vm, node: decision.name, notes })
 }
 
@@ -280,5 +288,5 @@ pub(crate) async fn run(
 pub(crate) async fn plan_trial(app: &App, backup: Backup, node: Option<NodeName>) -> Result<Plan, Failure> {
     let to = VmName::new(format!("test-{}", hex::encode(draw::<8>(app.random.as_ref())))).ok();
     let query = RestoreQuery { to, node, stopped: true, ..RestoreQuery::default() };
-    plan(app, backup, &query).await
+    plan(app, backup, &query, &mut Planned::default()).await
 }
