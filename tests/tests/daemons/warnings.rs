@@ -17,7 +17,9 @@ async fn options_count_and_surprises_are_named() -> Result<()> {
     ctl(cluster, "create -t office -n plain -m 64M -d 16M --no-start --os other --drivers-cd none")?;
     let plain = vm("plain").await?;
     assert!(plain.hardware.os.is_other() && !plain.hardware.tpm);
-    assert!(ctl(cluster, "set plain --node-label room=z")?.contains("no node has room=z"));
+    for line in ["set plain --node-label room=z --dry-run", "set plain --node-label room=z"] {
+        assert!(ctl(cluster, line)?.contains("no node has room=z"), "{line}");
+    }
     shows(cluster, "doctor", ": try: ").await?;
 
     ctl(cluster, "snapshot create db one")?;

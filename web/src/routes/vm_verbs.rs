@@ -61,19 +61,20 @@ pub(super) async fn update(
             body.labels = without(&vm.spec.labels);
         }
     }
-    if query.dry_run {
-        let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller, name, body, expect).await?;
-        return Ok(tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response()));
-    }
     let mut warnings = references::warnings(&app, &caller.scope, &body).await?;
-    let keeps_labels = body.labels == Default::default();
-    let done = vm_change::update(&app, &caller.author(key), name, body, expect).await?;
-    let vms = Some(ScheduleTarget::Vm(done.value.id));
-    if !keeps_labels {
-        warnings.extend(retention::warning(&app, &caller, vms, Kinds::Both).await);
-    }
-    let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
-    Ok(with_warning(warning, vm_changed(StatusCode::OK, done)))
+    let answer = if query.dry_run {
+        let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller, name, body, expect).await?;
+        tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response())
+    } else {
+        let keeps_labels = body.labels == Default::default();
+        let done = vm_change::update(&app, &caller.author(key), name, body, expect).await?;
+        let vms = Some(ScheduleTarget::Vm(done.value.id));
+        if !keeps_labels {
+            warnings.extend(retention::warning(&app, &caller, vms, Kinds::Both).await);
+        }
+        vm_changed(StatusCode::OK, done)
+    };
+    Ok(with_warning((!warnings.is_empty()).then(|| warnings.join("; ")), answer))
 }
 
 /// Delete a VM.
