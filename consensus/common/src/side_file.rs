@@ -31,6 +31,22 @@ pub enum Damage {
     Fails { effect: &'static str, remedy: &'static str },
 }
 
+impl Damage {
+    pub fn effect(self) -> &'static str {
+        match self {
+            Self::Harmless => "nothing changes",
+            Self::Skipped(effect) | Self::Fails { effect, .. } => effect,
+        }
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Harmless | Self::Skipped(_) => "put it back from a copy, or delete it",
+            Self::Fails { remedy, .. } => remedy,
+        }
+    }
+}
+
 impl SideFile {
     /// The last part of its path that all files of this kind share.
     pub fn name(&self) -> &'static str {
@@ -41,15 +57,17 @@ impl SideFile {
     pub fn read<T, E: Display>(&self, path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, E>) -> io::Result<Option<T>> {
         match (files::read(path)?.as_deref().map(parse).transpose(), self.damage) {
             (Ok(value), _) => Ok(value),
-            (Err(error), Damage::Fails { remedy, .. }) => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{} is damaged ({error}); {remedy}", path.display()),
-            )),
+            (Err(error), Damage::Fails { .. }) => Err(self.unusable(path, &format!("is damaged ({error})"))),
             (Err(error), _) => {
                 tracing::warn!(path = %path.display(), %error, "skipped a damaged file");
                 Ok(None)
             }
         }
+    }
+
+    /// The error for a file of this kind, with the remedy. `why` continues a sentence that begins with the path.
+    pub fn unusable(&self, path: &Path, why: &str) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, format!("{} {why}; {}", path.display(), self.damage.remedy()))
     }
 
     pub fn read_json<T: DeserializeOwned>(&self, path: &Path) -> io::Result<Option<T>> {

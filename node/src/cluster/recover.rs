@@ -43,7 +43,7 @@ use waifud_gossip::{
     join::JoiningNode,
     peers::BindError,
 };
-use waifud_model::{command::Command, name::NodeName};
+use waifud_model::{command::Command, name::NodeName, side_files};
 
 /// Why recovery failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -150,9 +150,10 @@ impl Stopped {
         let replica = Replica::claim(&cluster).await?;
         let members = match &replica.copy {
             Ok(copy) => table(copy),
+            Err(_) if cluster.peers().exists() => read_first_table(&cluster.peers()).map_err(io(&cluster.peers()))?,
             Err(_) => {
-                let path = if cluster.peers().exists() { cluster.peers() } else { cluster.members() };
-                read_first_table(&path).map_err(io(&path))?
+                let path = cluster.members();
+                side_files::MEMBERS.read_json(&path).map_err(io(&path))?.unwrap_or_default()
             }
         };
         Ok(Self { cluster, identity, members, replica })

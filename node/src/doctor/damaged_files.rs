@@ -5,7 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::side_file::Damage;
 use waifud_control::ports::Probe;
 use waifud_macros::async_trait;
 use waifud_model::side_files;
@@ -31,13 +30,9 @@ impl Probe for FilesProbe {
 fn examine(data: &Path) -> io::Result<Vec<Finding>> {
     let mut found = Vec::new();
     for kind in side_files::ALL {
-        let (effect, remedy) = match kind.damage {
-            Damage::Harmless => continue,
-            Damage::Skipped(effect) => (effect, "put it back from a copy, or delete it"),
-            Damage::Fails { effect, remedy } => (effect, remedy),
-        };
         for path in kind.find_damaged(data)? {
-            found.push(Finding::warning(Check::Other, format!("{} is damaged", path.display()), effect, remedy));
+            let seen = format!("{} is damaged", path.display());
+            found.push(Finding::warning(Check::Other, seen, kind.damage.effect(), kind.damage.remedy()));
         }
     }
     Ok(found)
@@ -53,11 +48,7 @@ mod tests {
         let (introduction, _) = include_str!("../../docs/files.md").split_once(HEAD).unwrap();
         let mut page = format!("{introduction}{HEAD}");
         for kind in side_files::ALL {
-            let effect = match kind.damage {
-                Damage::Harmless => "nothing changes",
-                Damage::Skipped(effect) | Damage::Fails { effect, .. } => effect,
-            };
-            page += &format!("| `{}` | {} | {effect} |\n", kind.path, kind.holds);
+            page += &format!("| `{}` | {} | {} |\n", kind.path, kind.holds, kind.damage.effect());
         }
         expect_test::expect_file!["../../docs/files.md"].assert_eq(&page);
     }

@@ -335,7 +335,7 @@ impl Pool for DirPool {
         if let Area::Moved(_) = area {
             let files = self.files_in(area, vm);
             let tree = match on_thread(&files, VmFiles::tree).await {
-                Err(VolumeError::Tree { .. }) => return Ok(()),
+                Err(VolumeError::Tree(_)) => return Ok(()),
                 tree => tree?,
             };
             for (name, layer) in tree.files {

@@ -86,8 +86,8 @@ pub enum VolumeError {
     )]
     LongChain(usize),
     /// The file that says which file is which disk cannot be used.
-    #[error("the snapshot tree {path} {why}; restore it together with the VM's disks", path = path.display())]
-    Tree { path: PathBuf, why: String },
+    #[error("the snapshot tree {0}")]
+    Tree(io::Error),
     /// It needs a disk in a pool.
     #[error("{}", waifud_model::import::NEEDS_A_POOL)]
     Outside,

@@ -11,7 +11,7 @@ impl Jobs {
         let is_broken = |snapshot: &Snapshot| snapshot.kind == SnapshotKind::LostWrites && snapshot.incomplete;
         match self.save_lost_writes(vm).await {
             Ok(saved) if !self.pools.snapshots(vm.id).await?.iter().any(is_broken) => Ok(Some(saved)),
-            Ok(_) | Err(JobError::Volume(VolumeError::Tree { .. })) => {
+            Ok(_) | Err(JobError::Volume(VolumeError::Tree(_))) => {
                 Ok(self.pools.check_available().await.map(|()| None)?)
             }
             Err(error) => Err(error),

@@ -35,6 +35,7 @@ use waifud_common::{
 };
 use waifud_model::{
     ids::{SnapshotId, VmId},
+    side_files,
     size::ByteSize,
     time::Timestamp,
 };
@@ -106,17 +107,17 @@ impl VmFiles {
             return Ok(Tree::default());
         }
         let path = self.path(&self.tree_name());
-        let unusable = |why| VolumeError::Tree { path: path.clone(), why };
-        let mut tree = match files::read(&path).map_err(at("read", &path))? {
-            Some(text) => serde_json::from_slice(&text).map_err(|error| unusable(format!("is damaged ({error})")))?,
-            None => Tree::default(),
+        let mut tree: Tree = match side_files::TREE.read_json(&path) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(VolumeError::Tree(error)),
+            read => read.map_err(at("read", &path))?.unwrap_or_default(),
         };
         for name in names.iter().filter(|name| !name.ends_with(TREE)) {
             if tree.files.contains_key(name) {
                 continue;
             }
             if name.contains(LAYER) || tree.disks.contains_key(name) {
-                return Err(unusable(format!("is missing or does not list {name}")));
+                let why = format!("is missing or does not list {name}");
+                return Err(VolumeError::Tree(side_files::TREE.unusable(&path, &why)));
             }
             tree.add_plain(name);
         }
