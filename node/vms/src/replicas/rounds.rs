@@ -54,7 +54,8 @@ impl Migrator {
         }
     }
 
-    /// A guest that was replaced is destroyed at once, because it has the address of the new one.
+    /// A guest that was replaced is destroyed at once, because it has the address of the new one. Reconcile would come too late:
+    /// its pass may be fetching an image, or waiting for a quorum that this node will not get. Its plan keeps the guest off.
     pub(crate) async fn learn(&self, vm: &Vm, ownership: Ownership) -> Result<()> {
         self.jobs.ownership.set(vm.id, ownership);
         if ownership != Ownership::Owner {
