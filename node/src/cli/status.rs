@@ -21,7 +21,7 @@ fn describe(status: &ClusterStatus) -> String {
     let _ = writeln!(text, "cluster {}, answered by {}", status.id, status.answered_by);
     let leader = status.leader.as_ref().map_or_else(|| "being chosen".to_owned(), ToString::to_string);
     let quorum = if status.quorum { "yes" } else { "NO" };
-    let _ = writeln!(text, "quorum {quorum}, leader {leader}, {} VMs", status.vms);
+    let _ = writeln!(text, "quorum {quorum}, leader {leader}, {}", output::count(status.vms as usize, "VM"));
     for member in &status.members {
         let heard = if member.alive { "alive" } else { "silent" };
         let _ = writeln!(text, "  {:<20} {:<8} {heard}", member.name, member.role);
