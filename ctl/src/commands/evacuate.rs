@@ -7,12 +7,15 @@ use crate::{
     views::migration::{notes, progress},
     wait,
 };
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
 use waifud_api::{
-    client::Answer,
+    client::{Answer, ClientError},
+    disk::{HostDisk, HostDisks},
     exit::Exit,
     filter::Filter,
     migration::{EvacuateQuery, MigrateQuery},
+    node::Node,
     vm::Vm,
 };
 use waifud_model::{name::NodeName, vm::Phase};
@@ -37,9 +40,25 @@ pub(super) async fn evacuate(context: &Context, node: &NodeName, restart: bool, 
 }
 
 pub(super) async fn restore(context: &Context, node: &NodeName) -> Result<(), Failure> {
+    let copies = old_copies(context, node).await;
     context.value(wait::accepted(context.client.restore_node(node)).await?);
     let is_due = |vm: &Vm| vm.status.home.as_ref() == Some(node);
-    follow(context, node, false, is_due).await
+    let followed = follow(context, node, false, is_due).await;
+    // This command shows no plan, which would name the copies that give way.
+    if let Some(copies) = copies.filter(|copies| !copies.is_empty())
+        && let Some(left) = old_copies(context, node).await
+    {
+        copies.difference(&left).for_each(|file| context.hint(&format!("{node} has erased the old copy {file}")));
+    }
+    followed
+}
+
+/// The copies that moves have left on a node, and that may give way. None if that is not known, which must stop no command.
+async fn old_copies(context: &Context, node: &NodeName) -> Option<BTreeSet<String>> {
+    let HostDisks { disks, silent } = context.client.disks().await.ok()?.value;
+    let expires = |disk: &HostDisk| disk.standing == HostDisk::UNCLAIMED && disk.kept_seconds.is_some();
+    let copies = disks.into_iter().filter(|disk| disk.node == *node && expires(disk));
+    (!silent.contains(node)).then(|| copies.map(|disk| disk.file).collect())
 }
 
 /// Shows where each VM would go now. Returns their number, and whether all can move.
@@ -89,6 +108,24 @@ async fn plan(
     Ok((vms.len(), can_all && plans.iter().all(|plan| plan.to.is_some())))
 }
 
+/// All VMs, and the node. The moves go on if the answering daemon restarts, so this waits until that is back.
+async fn look(context: &Context, node: &NodeName) -> Result<(Answer<Vec<Vm>>, Node), ClientError> {
+    let deadline = Instant::now() + wait::timeout(context);
+    let mut has_failed = false;
+    loop {
+        let read =
+            async { Ok((context.client.vms(&Filter::default()).await?, context.client.node(node).await?.value)) };
+        match read.await {
+            Err(ClientError::Unreachable(_) | ClientError::Unanswered(_)) if Instant::now() < deadline => {}
+            read => return read,
+        }
+        if !std::mem::replace(&mut has_failed, true) {
+            context.hint(&format!("{} is unreachable; waiting until it is back", context.client.endpoint()));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
 /// Waits until each VM that `is_due` has moved or cannot, or until another command changes whether the node is `evacuated`.
 async fn follow(
     context: &Context,
@@ -106,8 +143,7 @@ async fn follow(
     let settled = async {
         let mut due: Vec<Vm> = Vec::new();
         loop {
-            let Answer { value: all, freshness } = context.client.vms(&Filter::default()).await?;
-            let now = context.client.node(node).await?.value;
+            let (Answer { value: all, freshness }, now) = look(context, node).await?;
             // A witness is always empty, and never marked as evacuated.
             if now.evacuated != evacuated && !now.witness {
                 return Ok(Answer { value: None, freshness });
@@ -122,7 +158,8 @@ async fn follow(
                 return Ok(Answer { value: Some(due), freshness });
             };
             if context.terminal.err
-                && let Some(migration) = context.client.vm(&next.name).await?.value.status.migration
+                && let Ok(answer) = context.client.vm(&next.name).await
+                && let Some(migration) = answer.value.status.migration
             {
                 clock.doing(&format!("moving {} {}", next.name, progress(&migration)));
             }

@@ -2,6 +2,7 @@
 
 use crate::fake::{Fake, ok, refuse, vm};
 use http_body_util::Full;
+use serde_json::json;
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
@@ -45,4 +46,21 @@ async fn lost_daemon_is_reported_once() {
     };
     let (waited, ()) = tokio::join!(fake.run(&["wait", "web-1", "--for", "running", "--timeout", "10s"]), die);
     assert_eq!(waited.err.matches("is unreachable; waiting until it is back").count(), 1, "{}", waited.err);
+}
+
+#[tokio::test]
+async fn returning_vms_are_followed_while_the_daemon_is_away() {
+    let mut guest = vm("web-1", "running");
+    guest["status"]["home"] = json!("n9");
+    let node = crate::apply::node("n9", &json!({}));
+    let fake = Fake::serve(move |line, _| ok(if line.contains("/nodes/") { node.clone() } else { json!([guest]) }));
+    let die = async {
+        while !fake.asked().iter().any(|line| line == "GET /api/v1/nodes/n9") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        fake.die();
+    };
+    let (waited, ()) = tokio::join!(fake.run(&["node", "restore", "n9", "--timeout", "10s"]), die);
+    assert_eq!(waited.err.matches("is unreachable; waiting until it is back").count(), 1, "{}", waited.err);
+    assert_eq!(waited.code, 6, "{}", waited.err);
 }
