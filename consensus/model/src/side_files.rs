@@ -115,9 +115,9 @@ pub const TREE: SideFile = SideFile {
     is_json: true,
     damage: Fails {
         effect: "its VM does not start",
-        remedy: "put it back from a copy. Otherwise, on the VM's own node, use its replica or restore a backup. On the \
-                 node of its replica: waifuctl replicate VM --off; delete what waifuctl disk list --unclaimed shows of it \
-                 here; waifuctl replicate VM",
+        remedy: "put it back from a copy, together with the VM's disks. Otherwise, on the VM's own node, use its replica \
+                 or restore a backup. On the node of its replica: waifuctl replicate VM --off; delete what waifuctl disk \
+                 list --unclaimed shows of it here; waifuctl replicate VM",
     },
 };
 pub const DELETED_VM: SideFile = SideFile {
@@ -126,8 +126,8 @@ pub const DELETED_VM: SideFile = SideFile {
     is_json: true,
     damage: Fails {
         effect: "its VM cannot be undeleted, and no deleted disks expire",
-        remedy: "waifud writes it again within a minute if it still knows the VM. Otherwise put it back from a copy; \
-                 or save the files that you need from deleted/ID, and delete it",
+        remedy: "waifud writes it again within a minute if it still knows the VM. Otherwise put it back from a copy, \
+                 or delete it: the VM's disks then stay in waifuctl disk list, for disk export, disk to-vm or disk delete",
     },
 };
 pub const RUN_TIME: SideFile = SideFile {

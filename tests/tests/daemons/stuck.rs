@@ -4,7 +4,7 @@ use super::{
     lines::{ctl, refused, shows},
     support::{disk_image, text, three_with_template, with_template},
 };
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use std::fs;
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
@@ -70,7 +70,7 @@ async fn old_copies_give_way_unless_they_have_snapshots() -> Result<()> {
     let (cluster, before) = &with_small_pools().await?;
     ctl(cluster, "node evacuate n2 --yes")?;
     shows(cluster, "disk list --unclaimed", "db.moved-").await?;
-    ctl(cluster, "node restore n2")?;
+    assert!(ctl(cluster, "node restore n2")?.contains("n2 has erased the old copy db.moved-"));
     assert_eq!(cluster.client(1).vm(&"db".parse()?).await?.value.node.as_str(), "n2");
     shows(cluster, "migrate db --dry-run", "n3 erases the old copy db.moved-").await?;
 
@@ -144,4 +144,25 @@ async fn damaged_record_hides_no_other_deleted_vm() -> Result<()> {
     }
     sh(cluster, 1, "truncate -s 1 $(grep -l 'name.: .web' volumes/deleted/*/vm.json)")?;
     ctl(cluster, "undelete db").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_disk_without_a_record_can_be_saved() -> Result<()> {
+    let cluster = &three_with_template().await?;
+    ctl(cluster, "create -t disk -n db -m 64M -d 16M -N n1 --no-start")?;
+    ctl(cluster, "snapshot create db one")?;
+    let id = cluster.client(1).vm(&"db".parse()?).await?.value.id;
+    let disks = cluster.client(1).disks().await?.value.disks;
+    let top = disks.iter().find_map(|disk| disk.path.as_ref()).context("no disk has a path")?;
+    sh(cluster, 1, &format!("qemu-io -c 'write -P 7 1M 64k' {top}"))?;
+    let before = content(cluster, "db")?;
+    assert_eq!(before[1 << 20], 7);
+    ctl(cluster, "delete db --yes")?;
+    let file = format!("{id}.qcow2");
+    refused(cluster, &format!("disk to-vm {file} saved"), "waifuctl undelete")?;
+    sh(cluster, 1, &format!("rm volumes/deleted/{id}/vm.json"))?;
+    assert!(content(cluster, &file)? == before);
+    ctl(cluster, &format!("disk to-vm {file} saved -m 64M"))?;
+    assert!(content(cluster, "saved")? == before);
+    Ok(())
 }

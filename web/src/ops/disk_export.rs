@@ -68,7 +68,7 @@ pub(crate) async fn of_unclaimed(
     file: &str,
     query: &ExportQuery,
 ) -> Result<(u64, Upload), Failure> {
-    export(app, caller, Exported::Unclaimed(&unclaimed(app, file).await?), file, query).await.map_err(unreadable(file))
+    export(app, caller, Exported::Unclaimed(&readable(app, file).await?), file, query).await.map_err(unreadable(file))
 }
 
 async fn export(
@@ -89,15 +89,23 @@ async fn export(
 
 /// An entry of this node that no VM uses, and that is not deleted.
 pub(super) async fn unclaimed(app: &App, file: &str) -> Result<HostDisk, Failure> {
+    find(app, file, |disk| disk.standing == HostDisk::UNCLAIMED).await
+}
+
+/// The same, or a disk of a deleted VM whose record is lost, so that it cannot be undeleted.
+async fn readable(app: &App, file: &str) -> Result<HostDisk, Failure> {
+    let has_no_record = |disk: &HostDisk| disk.standing == HostDisk::DELETED && disk.vm.is_none();
+    find(app, file, |disk| disk.standing == HostDisk::UNCLAIMED || has_no_record(disk)).await
+}
+
+async fn find(app: &App, file: &str, is_wanted: impl Fn(&HostDisk) -> bool) -> Result<HostDisk, Failure> {
     let mut disks = view::own_disks(app).await?.into_iter();
-    Ok(disks.find(|disk| disk.file == file && disk.standing == HostDisk::UNCLAIMED).ok_or_else(|| {
-        ControlError::Field {
-            field: "file",
-            why: format!(
-                "{} has no such disk that no VM uses; disks of deleted VMs come back with waifuctl undelete",
-                app.name
-            ),
-        }
+    Ok(disks.find(|disk| disk.file == file && is_wanted(disk)).ok_or_else(|| ControlError::Field {
+        field: "file",
+        why: format!(
+            "{} has no such disk that no VM uses; disks of deleted VMs come back with waifuctl undelete",
+            app.name
+        ),
     })?)
 }
 
@@ -124,7 +132,7 @@ pub(crate) async fn to_vm(
     if let Some(done) = vm_import::replay(app, author).await? {
         return Ok(done);
     }
-    let disk = unclaimed(app, file).await?;
+    let disk = readable(app, file).await?;
     let snapshot = query.snapshot.as_ref();
     let (pool, size, start) = app.storage.peek(&disk, snapshot).await.map_err(unreadable(file))?;
     let former = app.consensus.read(move |view| view.vm(disk.vm_id)).await?.map(|vm| vm.spec);

@@ -66,15 +66,16 @@ impl NodeStorage {
 
     async fn unclaimed(
         &self,
-        HostDisk { file, .. }: &HostDisk,
+        HostDisk { file, standing, .. }: &HostDisk,
         snapshot: Option<&SnapshotName>,
         disk: Option<&DiskName>,
     ) -> Result<UnusedDisk, StorageError> {
         let pools = &self.jobs().await?.pools;
         let find = async {
             let left = pools.departures().await?.into_iter().find(|left| left.file() == *file).map(Leftover::Departure);
-            let found =
-                left.or(pools.inventory().await?.into_iter().find(|item| item.name() == *file).map(Leftover::File));
+            let items =
+                if standing == HostDisk::DELETED { pools.deleted_disks().await } else { pools.inventory().await };
+            let found = left.or(items?.into_iter().find(|item| item.name() == *file).map(Leftover::File));
             pools.in_leftover(found.ok_or_else(|| VolumeError::NoDisk(file.clone()))?, snapshot, disk).await
         };
         find.await.map_err(failed)

@@ -53,6 +53,7 @@ impl Pools {
         disk: Option<&DiskName>,
     ) -> Result<UnusedDisk> {
         let (area, vm, items) = match leftover {
+            Leftover::File(file) if file.is_deleted => (Area::Deleted, file.vm, vec![file]),
             Leftover::File(file) => (Area::Live, file.vm, vec![file]),
             Leftover::Departure(left) => (Area::Moved(left.id), left.vm, self.departed_disks(&left).await?),
         };
