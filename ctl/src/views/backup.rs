@@ -202,3 +202,25 @@ impl Row for BackupEntry {
         self.name.clone()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::vm::tests::style;
+
+    #[test]
+    fn backup_that_differs_is_kept_despite_further_damage() {
+        let why = || "a pack is missing".to_owned();
+        for (damage, is_kept) in
+            [(Damage::Differs, true), (Damage::BrokenAndDiffers(why()), true), (Damage::Broken(why()), false)]
+        {
+            let backup = serde_json::json!({
+                "id": "1".repeat(64), "target": "nas", "vm": "db", "former": false, "node": "n1",
+                "created_at": "2026-03-01T12:00:00Z", "scheduled": true, "guest": "off", "disks": {}, "size": 1, "added": 1,
+                "deleting": false, "damage": damage
+            });
+            let shown = details(&serde_json::from_value(backup).unwrap(), &style(true)).render();
+            assert_eq!((shown.contains("keep it;"), shown.contains("then delete")), (is_kept, !is_kept), "{shown}");
+        }
+    }
+}

@@ -197,6 +197,14 @@ mod tests {
     }
 
     #[test]
+    fn acknowledged_finding_is_marked_in_a_pipe() {
+        let finding = Finding::wrong(Check::Libvirt, "no such socket", "no VM can be started", "start it");
+        let rows = [DoctorRow::of("n1", Finding { acknowledged: true, ..finding })];
+        let text = Out::of(None, style(false), Terminal::default()).list_text(&rows).unwrap();
+        assert!(text.contains("no such socket (acknowledged)"), "{text}");
+    }
+
+    #[test]
     fn page_shows_remedies_for_problems() {
         let rows = [
             DoctorRow::of("cluster", Finding::well(Check::Quorum, "n1 leads")),

@@ -154,6 +154,21 @@ async fn delete_without_terminal_needs_yes() {
 }
 
 #[tokio::test]
+async fn delete_names_all_disks_and_no_undelete_to_a_scope() {
+    let fake = Fake::serve(|line, _| match line {
+        "GET /api/v1/session" => ok(json!({ "name": "a", "role": "admin", "scope": { "team": "a" }, "cookie": false })),
+        _ => {
+            let mut vm = vm("web-1", "running");
+            vm["disks"] = json!({ "data": 2_u64 << 30 });
+            ok(vm)
+        }
+    });
+    expect![[r#"
+        error: Delete web-1 on n2 (12 GiB) with its root disk and data? Only an administrator can bring them back, for a while. There is no terminal to ask on: use --yes to confirm
+    "#]].assert_eq(&fake.run(&["delete", "web-1"]).await.err);
+}
+
+#[tokio::test]
 async fn deleting_several_vms_reports_each_result() {
     let gone = AtomicUsize::new(0);
     let fake = Fake::serve(move |line, _| match line {

@@ -165,3 +165,19 @@ async fn outdated_node_is_not_evacuated() {
     assert_eq!(refused.code, 1);
     assert!(refused.err.contains("install waifud 0.4.0"), "{}", refused.err);
 }
+
+#[tokio::test]
+async fn evacuation_of_a_silent_node_advises_a_failover() {
+    let fake = Fake::serve(|line, _| match line {
+        "GET /api/v1/nodes/n2" => ok(json!({
+            "name": "n2", "id": "0000000000000002", "address": "192.0.2.12:7443", "alive": false, "since": null,
+            "cordoned": false, "role": "voter", "capacity": { "cpus": 4, "memory": 0, "disk": 0 },
+            "reserved": { "cpus": 0, "memory": 0, "disk": 0 }, "threads": 4, "vms": 1, "subnet": "10.77.2.0/24",
+            "kvm": true, "arch": "x86_64", "labels": {}, "version": null, "joined_at": "2026-03-01T12:00:00Z"
+        })),
+        "GET /api/v1/vms" => ok(json!([vm("web-1", "running")])),
+        _ => refuse(ProblemCode::NodeUnreachable),
+    });
+    let ended = fake.run(&["node", "evacuate", "n2", "--dry-run"]).await;
+    assert!(ended.code != 0 && ended.err.contains("waifuctl failover --from-node n2"), "{ended:?}");
+}

@@ -1,8 +1,11 @@
 //! `waifuctl apply` creates and changes VMs, templates and node labels from files, each time through another node.
 
-use super::support::{disk_image, text, three};
+use super::{
+    lines::ctl,
+    support::{disk_image, text, three},
+};
 use anyhow::Result;
-use std::fs;
+use std::{fs, path::Path};
 use waifud_tests::cluster::Cluster;
 
 const SHOP: &str = "\
@@ -107,5 +110,26 @@ async fn apply_creates_changes_prunes_and_accepts_exports() -> Result<()> {
     assert!(code == 8 && stderr.contains("protected"), "{code} {stderr}");
     let left = cluster.waifuctl(3, &["list", "-o", "name"])?;
     assert_eq!(String::from_utf8_lossy(&left.stdout), "mail\nweb-2\n");
+    installer_of_windows_can_do_without_drivers(&cluster, dir.path()).await
+}
+
+async fn installer_of_windows_can_do_without_drivers(cluster: &Cluster, dir: &Path) -> Result<()> {
+    let iso = dir.join("empty.iso");
+    fs::write(&iso, [&[0; 16 * 2048][..], b"\x01CD001\x01", &[0; 2 * 2048 - 7]].concat())?;
+    ctl(cluster, &format!("template add virtio-win --file {}", text(&iso)))?;
+    ctl(cluster, &format!("template add setup --os windows --file {}", text(&iso)))?;
+    let create = "create -t setup -m 64M -d 16M --no-start";
+    ctl(cluster, &format!("{create} -n usual"))?;
+    ctl(cluster, &format!("{create} -n option --drivers-cd none"))?;
+    let file = dir.join("windows.yaml");
+    fs::write(
+        &file,
+        "{kind: vm, name: filed, template: setup, memory: 64M, disk: 16M, running: false, drivers_cd: null}",
+    )?;
+    ctl(cluster, &format!("apply -f {}", text(&file)))?;
+    for (name, has_drivers) in [("usual", true), ("option", false), ("filed", false)] {
+        let hardware = cluster.client(1).vm(&name.parse()?).await?.value.hardware;
+        assert_eq!(hardware.drivers_cd.is_some(), has_drivers, "{name}: {hardware:?}");
+    }
     Ok(())
 }

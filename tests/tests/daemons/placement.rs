@@ -8,7 +8,10 @@ use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
 use std::collections::BTreeSet;
 use waifud_api::vm::{Vm, VmCreate};
-use waifud_tests::{cluster::Cluster, lab::BackupTargets};
+use waifud_tests::{
+    cluster::{Cluster, wait},
+    lab::BackupTargets,
+};
 
 const CREATE: &str = "create -t disk -m 64M -d 16M --no-start";
 
@@ -25,7 +28,8 @@ async fn users_steer_placement() -> Result<()> {
     node_must_have_the_labels(cluster).await?;
     file_labels_a_node_and_requires_that(cluster, &targets).await?;
     concurrent_creates_are_spread(cluster).await?;
-    remedy_of_the_doctor_spreads_a_group(cluster).await
+    remedy_of_the_doctor_spreads_a_group(cluster).await?;
+    pool_at_its_reserve_is_avoided(cluster).await
 }
 
 async fn address_is_chosen(cluster: &Cluster) -> Result<()> {
@@ -100,4 +104,21 @@ async fn remedy_of_the_doctor_spreads_a_group(cluster: &Cluster) -> Result<()> {
     assert!(after.node != before.node && after.ip == before.ip && after.spread == "app", "{after:?}");
     assert!(!attempt(cluster, "doctor")?.1.contains("share this node"));
     Ok(())
+}
+
+/// Other files fill the pool of n3, whose size would be enough for the VM.
+async fn pool_at_its_reserve_is_avoided(cluster: &Cluster) -> Result<()> {
+    const FULL: &str = "in pool default, which is less than its reserve";
+    let on_n3 = |script| cluster.host(3).exec("sh", ["-ec", &format!("cd /var/lib/waifud; {script}")]);
+    on_n3("cp -a volumes copy; mount -t tmpfs -o size=20G small volumes; cp -a copy/. volumes")?;
+    ctl(cluster, &format!("{CREATE} -n spare -N n1"))?;
+    ctl(cluster, "backup create spare")?;
+    ctl(cluster, "replicate spare --to n3 --every 10s")?;
+    let failover = "failover spare --force --dry-run";
+    wait("the replica", async || ctl(cluster, failover).ok()).await?;
+    on_n3("fallocate -l 340M volumes/filler; mount -o remount,size=400M volumes")?;
+    shows(cluster, failover, FULL).await?;
+    ctl(cluster, "replicate spare --off --yes")?;
+    shows(cluster, "replicate spare --to n3 --dry-run", FULL).await?;
+    refused(cluster, "backup restore spare --as again -N n3", FULL)
 }

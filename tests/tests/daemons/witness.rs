@@ -5,7 +5,7 @@ use super::{
     support::{disk_image, label, text},
 };
 use anyhow::{Result, ensure};
-use waifud_api::node::NodeRole;
+use waifud_api::{device::DeviceChoice, node::NodeRole, problem::ProblemCode};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
     lab::{BackupTargets, Lab},
@@ -70,6 +70,12 @@ async fn witness_accepts_every_request_and_keeps_nothing() -> Result<()> {
     for line in ["create -t disk -n web -N n3", "migrate db --to n3", "replicate db --to n3", "node uncordon n3"] {
         assert!(ask(&cluster, line, false)?.contains("is a witness"), "{line}");
     }
+    let choice = DeviceChoice { kind: "dir".to_owned(), id: "/srv".to_owned(), replace: false };
+    let refusal = cluster.client(1).add_device(&node.name, &"files".parse()?, choice).await.err();
+    let problem = refusal.as_ref().and_then(|error| error.problem());
+    let is_right =
+        problem.is_some_and(|found| found.code == ProblemCode::Invalid && found.detail.contains("is a witness"));
+    assert!(is_right, "{refusal:?}");
     ask(&cluster, "node evacuate n3 --yes", true)?;
     ask(&cluster, "node restore n3", true)?;
     assert!(ask(&cluster, "node list", true)?.contains("alive,witness"));

@@ -1,6 +1,6 @@
 //! VMs: creation, placement, power, deletion and status, with retries, dry runs and lost quorum.
 
-use crate::fixture::{Cluster, DEADLINE, NOW, Node, delete, get, json};
+use crate::fixture::{BIOS_CD, Cluster, DEADLINE, NOW, Node, delete, get, json};
 use expect_test::expect;
 use http::Method;
 use waifud_api::vm::{Fetching, LastError, Vm};
@@ -456,4 +456,21 @@ async fn reachable_owner_starts_and_stops_vms_without_quorum() {
     let refused = other.post("/api/v1/vms/web-1/stop", "").await;
     assert_eq!(refused.json()["code"], "no_quorum");
     assert!(other.reconciler.alone.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn uefi_vm_with_a_bios_cd_gets_a_warning() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    crate::placement::raise_to_newest(node).await;
+    assert_eq!(node.upload("old", BIOS_CD).await.status, 201);
+    for (firmware, is_warned) in [("uefi", true), ("bios", false)] {
+        let body = format!(r#"{{"name":"{firmware}","template":"old","firmware":"{firmware}"}}"#);
+        let created = node.post("/api/v1/vms", &body).await;
+        assert_eq!(created.status, 201, "{}", created.text());
+        let vm: Vm = serde_json::from_value(created.json()["vm"].clone()).unwrap();
+        node.observe_vm(1, vm.id, VmObservation::new(VmState::Running, Generation(1), NOW));
+        let shown = node.get(&format!("/api/v1/vms/{firmware}")).await;
+        assert_eq!(shown.text().contains("its CD starts only with a BIOS"), is_warned, "{}", shown.text());
+    }
 }

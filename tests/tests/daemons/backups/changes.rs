@@ -1,6 +1,6 @@
 //! Backups that read only what has changed since the last one in their target.
 
-use super::{add_target, listed, with_vm};
+use super::{add_target, listed, newest, with_vm};
 use crate::lines::{attempt, ctl, refused, shows};
 use anyhow::{Context as _, Result};
 use waifud_tests::{
@@ -82,6 +82,13 @@ async fn backups_read_the_changes_and_find_a_hidden_one() -> Result<()> {
     assert_eq!(marked().await.map(|backup| backup.short_id()), Some(id.clone()));
     assert!(!ctl(&cluster, &format!("backup show {id} -o table"))?.contains("then delete"));
     ctl(&cluster, &format!("backup restore {id} --as earlier --no-start --yes"))?;
+
+    // The checkpoint is still there, but the backup that belongs to it is not.
+    std::fs::remove_file(targets.path(&format!("nas/snapshots/{}", newest(&cluster).await?.id)))?;
+    ctl(&cluster, "backup create db --target nas")?;
+    let tasks = ctl(&cluster, "task list --all -o json")?;
+    assert_eq!(tasks.matches("MiB, because the previous backup is gone").count(), 1, "{tasks}");
+    is_equal("nas")?;
 
     // At this rate, the next scheduled backup would never end.
     add_target(&cluster, &targets, "far", &format!("{} --rate 1K", targets.text("far")))?;

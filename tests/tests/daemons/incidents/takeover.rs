@@ -179,6 +179,7 @@ async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
     for words in ["last change is of 2", "newer VMs that it lacks: younger", "warning: the cluster works", "--drill"] {
         ensure!(printed.contains(words), "{words}: {printed}");
     }
+    ensure!(printed.contains("It has 3 VMs, 1 token, and"), "{printed}");
     ensure!(printed.contains(&format!("revoked tokens that are valid again: {token}")), "{printed}");
     obey(&mut cluster, 1, &printed, "start it: ")?;
     for at in [2, 3] {

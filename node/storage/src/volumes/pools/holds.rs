@@ -130,3 +130,24 @@ impl Pools {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volumes::fake_files::FakeFiles;
+
+    #[tokio::test]
+    async fn held_room_is_refused_to_other_vms_until_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let pools = FakeFiles::default().pools(&dir.path().join("volumes"), Some(ByteSize::ZERO)).unwrap();
+        let pool = PoolName::default();
+        let most = ByteSize::bytes(pools.status(&pool).await.unwrap().room.free.as_bytes() / 3 * 2);
+        let [moving, other] = [1, 2].map(|n| VmId::from_random([n; 16]));
+        let hold = pools.hold(moving, [(pool.clone(), most)].into(), BTreeSet::new(), &[]).await.unwrap();
+        let refusal = pools.room_for(other, &pool, most, &[]).await;
+        assert!(matches!(refusal, Err(VolumeError::Reserve { .. })), "{refusal:?}");
+        pools.room_for(moving, &pool, most, &[]).await.unwrap();
+        drop(hold);
+        pools.room_for(other, &pool, most, &[]).await.unwrap();
+    }
+}

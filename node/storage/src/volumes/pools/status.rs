@@ -231,3 +231,29 @@ impl WatchedPool {
         .await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volumes::{
+        fake_ceph::{FakeCeph, POOL},
+        rbd::RbdPool,
+    };
+    use waifud_model::ids::NodeId;
+
+    #[tokio::test(start_paused = true)]
+    async fn ceph_pool_near_its_quota_is_low_but_not_full() {
+        let dir = tempfile::tempdir().unwrap();
+        let name: PoolName = "ceph".parse().unwrap();
+        let access = CephAccess { user: String::new(), config: "".into(), keyring: "".into() };
+        let pool = RbdPool::new(name.clone(), POOL, access.clone(), NodeId::from_random(1), dir.path().into());
+        let pool = pool.on_fake(FakeCeph::default()).with_quota(ByteSize::gib(99), ByteSize::gib(100));
+        let settings =
+            PoolSettings { name, kind: PoolKind::Rbd, place: POOL.into(), reserve: None, ceph: Some(access) };
+        let watched = WatchedPool::new(settings, Box::new(pool), Records::open(dir.path()).unwrap(), None);
+        let status = watched.read_status(PoolHealth::Ok).await.unwrap();
+        assert_eq!(status.room, Room { free: ByteSize::gib(1), all: ByteSize::gib(100) });
+        // With so little room, any other pool would be full, which pauses its guests.
+        assert_eq!((status.health, status.is_stuck), (PoolHealth::Low, false));
+    }
+}

@@ -73,3 +73,39 @@ impl RbdPool {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{client::Client, fake::POOL},
+        *,
+    };
+    use std::sync::Arc;
+
+    /// A Ceph with much room, whose pool has stored so much of a quota.
+    #[derive(Debug)]
+    struct Limited {
+        ceph: Arc<dyn Client>,
+        stored: ByteSize,
+        quota: ByteSize,
+    }
+
+    #[waifud_macros::async_trait]
+    impl Client for Limited {
+        async fn run(&self, command: &[&str], input: &[u8]) -> Result<Vec<u8>> {
+            if !command.starts_with(&["ceph", "df"]) {
+                return self.ceph.run(command, input).await;
+            }
+            let [stored, quota, free] = [self.stored, self.quota, ByteSize::gib(1000)].map(ByteSize::as_bytes);
+            let stats = serde_json::json!({ "stored": stored, "quota_bytes": quota, "max_avail": free });
+            Ok(serde_json::json!({ "pools": [{ "name": POOL, "stats": stats }] }).to_string().into_bytes())
+        }
+    }
+
+    impl RbdPool {
+        /// For the test of a pool's status, which cannot reach the client.
+        pub(in crate::volumes) fn with_quota(self, stored: ByteSize, quota: ByteSize) -> Self {
+            Self { client: Arc::new(Limited { ceph: self.client, stored, quota }), ..self }
+        }
+    }
+}

@@ -1,17 +1,21 @@
 //! A short run in which one VM with a schedule is changed, disturbed and backed up again and again.
 
-use super::{replicas::VERBS, user::User};
+use super::{cluster::Cluster, faults::Fault, replicas::VERBS, user::User};
 use anyhow::{Result, ensure};
 use serde_json::{Value::Null, json};
 use std::time::Duration;
 use waifud_model::ids::VmId;
+use waifud_tasks::{Kind, Outcome};
 
 const COMMANDS: u32 = 4;
+/// Schedules are looked at once a minute.
+const PATIENCE: Duration = Duration::from_mins(5);
 
 pub(super) fn steps(user: &mut User) -> Result<()> {
     user.create()?;
     let id = user.any(&user.ledger.live())?;
-    user.schedule_backups(id)?;
+    stop_during_a_merge(user, id)?;
+    schedule_during_a_move_that_loses_the_quorum(user, id)?;
     if user.rng.permille(300) {
         user.insist(&format!("PUT vms/{id}/replica?every=10"), &Null)?;
     }
@@ -43,6 +47,47 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
         "a backup of the unchanged VM {id} has read everything"
     );
     Ok(())
+}
+
+/// How the tasks of this kind have ended on a host; none for those that run.
+fn outcomes(cluster: &Cluster, at: usize, kind: Kind) -> Vec<Option<Outcome>> {
+    let tasks = cluster.daemons[at].iter().flat_map(|daemon| daemon.vms.tasks().records());
+    tasks.filter(|task| task.kind == kind).map(|task| task.end.map(|end| end.outcome)).collect()
+}
+
+/// The merge must begin again, and not count as failed.
+fn stop_during_a_merge(user: &mut User, id: VmId) -> Result<()> {
+    let at = user.vm(id)?.host;
+    let merges = |cluster: &Cluster| outcomes(cluster, at, Kind::Merge);
+    user.insist(&format!("POST vms/{id}/snapshots?snapshot=merged"), &Null)?;
+    user.insist(&format!("DELETE vms/{id}/snapshots/merged"), &Null)?;
+    ensure!(user.cluster.run_until(PATIENCE, |cluster| merges(cluster) == [None]), "no merge begins");
+    // The fake's shutdown takes longer than its merge.
+    user.cluster.run_for(Duration::from_millis(100));
+    user.cluster.hosts[at].hypervisor.power_off_inside(id);
+    user.cluster.run_until(PATIENCE, |cluster| merges(cluster).contains(&Some(Outcome::Done)));
+    let found = merges(&user.cluster);
+    let is_repeated =
+        found.len() == 2 && [Outcome::Interrupted, Outcome::Done].map(Some).iter().all(|end| found.contains(end));
+    ensure!(is_repeated, "after a stop, the merges of VM {id} have ended as {found:?}");
+    user.insist(&format!("POST vms/{id}/start"), &Null)?;
+    user.settle(id)
+}
+
+/// The record then still has the move, which must not hold up the first backup.
+fn schedule_during_a_move_that_loses_the_quorum(user: &mut User, id: VmId) -> Result<()> {
+    let at = user.vm(id)?.host;
+    let backups = |cluster: &Cluster| outcomes(cluster, at, Kind::Backup);
+    user.vm(id)?.is_moving = true;
+    user.insist(&format!("POST vms/{id}/migrate?to=n{}", (at + 1) % 3 + 1), &Null)?;
+    user.schedule_backups(id)?;
+    user.cluster.run_for(Duration::from_millis(200));
+    let before = backups(&user.cluster);
+    user.keep_away(Fault::Isolation, at)?;
+    let is_made = user.cluster.run_until(PATIENCE, |cluster| backups(cluster).contains(&Some(Outcome::Done)));
+    ensure!(before.is_empty() && is_made, "VM {id} gets no scheduled backup after its move has failed");
+    ensure!(outcomes(&user.cluster, at, Kind::Migration) == [None], "the move of VM {id} has ended without a quorum");
+    user.repair()
 }
 
 impl User {
