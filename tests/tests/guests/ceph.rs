@@ -108,9 +108,22 @@ async fn moves_without_a_copy(cluster: &Cluster) -> Result<Guest> {
     assert_eq!((web.owner, web.boots(cluster), snapshots(cluster, &web)?.len()), (1, 1, 2));
     assert_eq!(ceph(cluster).run("ceph osd blocklist ls 2> /dev/null")?, "");
     on(cluster, "stop web")?;
-    on(cluster, "migrate web")?;
+    lent_image_is_not_offered_for_deletion(cluster, &web).await?;
+    wait("the move", async || on(cluster, "migrate web").ok()).await?;
     on(cluster, "start web")?;
     Guest::named(cluster, "web")
+}
+
+/// As after a move from n1 that was undone: n2 has an image of the VM, and no note of a move.
+async fn lent_image_is_not_offered_for_deletion(cluster: &Cluster, web: &Guest) -> Result<()> {
+    let target = cluster.client(1).node(&"n2".parse()?).await?.value.id;
+    let image = format!("vms/waifud-vm_{}_0_{target}_1-lent", web.id);
+    ceph(cluster).run(&format!("rbd create --size 1M {image}"))?;
+    let dry_run = ["migrate", "web", "--dry-run"];
+    wait("n2 to see it", async || refused(cluster, 1, &dry_run, "still has its images on Ceph").ok()).await?;
+    let unclaimed = on(cluster, "disk list --unclaimed -o name")?;
+    assert!(!unclaimed.contains(&format!("{}.qcow2", web.id)), "{unclaimed}");
+    ceph(cluster).run(&format!("rbd rm --no-progress {image}")).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

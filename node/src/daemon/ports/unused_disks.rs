@@ -122,8 +122,12 @@ impl UnusedDisks {
         let mut owned: Vec<(DiskFile, Owner)> = owned.await?;
         // What a move still has to complete or remove is not for users to attach or delete.
         owned.retain(|(disk, owner)| matches!(owner, Owner::Here(_)) || jobs.moves.of(disk.vm).is_none());
-        // Nor is what a failover has given to another node, which has not renamed it yet.
-        owned.retain(|(disk, owner)| !(matches!(owner, Owner::Replaced(_)) && jobs.pools.is_shared(&disk.pool)));
+        // Nor is an image on Ceph that the VM's node has not renamed yet, after a failover or a move that was undone. It is the
+        // VM's only disk.
+        owned.retain(|(disk, owner)| {
+            let is_in_use = matches!((owner, disk.is_kept), (Owner::Replaced(_), _) | (Owner::Elsewhere(_), false));
+            !(is_in_use && jobs.pools.is_shared(&disk.pool))
+        });
         Ok(owned)
     }
 }

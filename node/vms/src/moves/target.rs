@@ -126,7 +126,12 @@ impl Migrator {
                 old.name()
             )));
         }
-        // So is a domain that is off, and has no disks of its own. A node keeps one if it was put back to an older state.
+        if all.iter().any(|disk| !disk.is_kept && self.jobs.pools.is_shared(&disk.pool)) {
+            let why = "still has its images on Ceph from the last move or failover. Try again in a minute; if this lasts, \
+                       see waifuctl doctor";
+            return Ok(Some(why.to_owned()));
+        }
+        // A domain is cleared away too if it is off, and has no disks of its own. A node keeps one if it was put back to an older state.
         let is_on_ceph =
             record.is_some_and(|record| record.spec.disks().all(|(pool, _)| self.jobs.pools.is_shared(pool)));
         let has_domain =
