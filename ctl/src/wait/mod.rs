@@ -182,7 +182,13 @@ async fn watch(
         }
         let verdict = verdict(goal, before, &vm);
         match &verdict {
-            Verdict::Reached => return Ok(vm),
+            Verdict::Reached => {
+                // A VM counts as stopped even if its disks cannot be used, so a change of them may still be to come.
+                if let (Goal::Settled, VmState::Stopped, Some(why)) = (goal, vm.status.state, &vm.status.held) {
+                    context.hint(&format!("warning: {} waits, and so does any change of its disks: {why}", vm.name));
+                }
+                return Ok(vm);
+            }
             Verdict::Never(why) => {
                 let message = format!("{} will not be {}: {why}", vm.name, goal.state());
                 return Err(Failure::ended(Exit::Conflict, message, format!("waifuctl show {}", vm.name)));

@@ -166,3 +166,18 @@ async fn deleted_disk_without_a_record_can_be_saved() -> Result<()> {
     assert!(content(cluster, "saved")? == before);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_tree_is_named_and_goes_with_its_vm() -> Result<()> {
+    let cluster = &three_with_template().await?;
+    ctl(cluster, "create -t disk -n db -m 64M -d 16M -N n1 --no-start")?;
+    ctl(cluster, "snapshot create db one")?;
+    let id = cluster.client(1).vm(&"db".parse()?).await?.value.id;
+    sh(cluster, 1, &format!("truncate -s 40 volumes/{id}.tree.json"))?;
+    let output = ctl(cluster, "reinit db -t disk --yes")?;
+    assert!(output.contains("db waits") && output.contains("tree.json is damaged"), "{output}");
+    ctl(cluster, "delete db --now --yes")?;
+    let left = sh(cluster, 1, "ls volumes")?;
+    assert!(!left.contains(&id.to_string()), "{left}");
+    Ok(())
+}

@@ -244,8 +244,14 @@ impl Volumes for Pools {
 
     async fn remove(&self, vm: VmId) -> Result<()> {
         self.remove_seed(vm).await?;
-        for (_, pool) in self.available().await {
+        let pools = self.available().await;
+        for (_, pool) in &pools {
             pool.remove_all(Area::Live, vm).await?;
+        }
+        // Only these notes lead to the disks in a pool that is away, when it returns.
+        let is_away = |place: &PoolName| self.all.contains_key(place) && pools.iter().all(|(name, _)| *name != place);
+        if self.places(vm).await?.values().any(is_away) {
+            return Ok(());
         }
         on_thread(&self.records, move |records| records.forget_all(vm)).await
     }

@@ -15,8 +15,8 @@ pub(super) fn delete(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &Guest
         }
     }
     let mut plan = remove(seen, true);
-    // Disks in a pool that is away return later, and need the record for an undelete.
-    if !seen.has_volumes() && seen.named != Default::default() && !vm.delete_now {
+    // Disks in a pool that is away return later, and need the record for an undelete. Those of a damaged tree are still there.
+    if !seen.has_volumes() && seen.named != Default::default() {
         plan.steps.insert(usize::from(plan.steps.first() == Some(&Step::ForceStop)), Step::RemoveVolumes);
     }
     let hardware = &vm.spec.hardware;
