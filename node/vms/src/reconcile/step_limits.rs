@@ -14,7 +14,7 @@ pub(super) struct StepLimits {
     start: Semaphore,
     /// For other steps of VMs that must run.
     load: Semaphore,
-    /// For stops and pauses, and for all steps of VMs that must be off or gone.
+    /// For stops, pauses and resumes, and for all steps of VMs that must be off or gone.
     relief: Semaphore,
 }
 
@@ -35,10 +35,29 @@ impl StepLimits {
         let must_run = vm.is_some_and(|vm| vm.phase == Phase::Live && vm.desired != Desired::Stopped);
         match step {
             Step::Suspend | Step::Shutdown | Step::ForceStop => &self.relief,
+            // A guest on Ceph starts paused, and must not stay so while other VMs' disks are made.
+            Step::Resume => &self.relief,
             _ if !must_run => &self.relief,
             // If the guest is on, this step only records the generation.
             Step::Start if !is_on => &self.start,
             _ => &self.load,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+
+    #[test]
+    fn resume_does_not_wait_for_the_disks_of_others() {
+        let limits = StepLimits::new(1);
+        let vm = crate::reconcile::samples::vm(1);
+        let seen = Observed::default();
+        let acquire = |step| limits.acquire(step, Some(&vm), &seen).now_or_never();
+        let _making = acquire(&Step::EnsureRoot).unwrap();
+        assert!(acquire(&Step::EnsureRoot).is_none());
+        assert!(acquire(&Step::Resume).is_some());
     }
 }
