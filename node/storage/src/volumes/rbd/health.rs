@@ -44,7 +44,8 @@ impl RbdPool {
     pub(super) fn why_stuck(&self) -> String {
         format!(
             "Ceph takes no writes in {0}; ceph health detail says why. If it is full, raise its quota (ceph osd pool set-quota {0} \
-             max_bytes SIZE), or free space: waifuctl delete VM --now, snapshot delete and disk delete still work",
+             max_bytes SIZE), or free space: waifuctl delete VM --now and disk delete still work, and so does \
+             snapshot delete after waifuctl stop VM --force",
             self.pool
         )
     }
