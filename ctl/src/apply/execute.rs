@@ -160,7 +160,8 @@ async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
 
 async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Result<Option<(Vm, Goal)>, Failure> {
     // The operating system brings settings with it. Only a document that contradicts them needs a second step before the start.
-    let is_held = contradicts_windows(wanted);
+    let may_get_drivers = wanted.document.drivers_cd == Some(None) && request.drivers_cd.is_none();
+    let is_held = contradicts_windows(wanted) || may_get_drivers;
     let starts = request.start;
     let stated = StatedDefaults::among(wanted.document.machine, wanted.document.os);
     let request = &VmCreate { start: starts && !is_held, ..request.clone() };
@@ -207,7 +208,7 @@ fn contradicts_windows(WantedVm { document, .. }: &WantedVm) -> bool {
         || document.time_zone.as_ref().is_some_and(TimeZone::is_none)
         || document.disk_bus == Some(DiskBus::Virtio)
         || document.card_model == Some(CardModel::Virtio);
-    (document.os == Some(GuestOs::Windows) && names_default) || document.drivers_cd == Some(None)
+    document.os == Some(GuestOs::Windows) && names_default
 }
 
 async fn change(

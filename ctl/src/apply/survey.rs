@@ -30,6 +30,7 @@ use waifud_api::{
 };
 use waifud_model::{
     labels::Label,
+    level,
     name::{Names, TemplateName, VmName},
     settings::is_blank,
     vm::Phase,
@@ -188,7 +189,13 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
         let action = Action::Cannot { fields: Vec::new(), why: vec![why], exit: Exit::Usage };
         return Ok(Step { object, action, notes: Vec::new() });
     }
-    let request = Box::new(compare::create(&wanted.document));
+    let mut request = Box::new(compare::create(&wanted.document));
+    // Without drivers, Windows gets other hardware, so the CD cannot just be taken out later. Older nodes lack this word.
+    if wanted.document.drivers_cd == Some(None)
+        && context.value(context.client.cluster().await?).feature_level >= level::FOURTH
+    {
+        request.drivers_cd = Some(TemplateName::none().into());
+    }
     let waits = [Some(&request.template), request.cd.as_ref(), request.drivers_cd.as_ref()]
         .into_iter()
         .flatten()

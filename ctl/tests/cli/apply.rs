@@ -64,6 +64,15 @@ async fn second_apply_changes_nothing() {
 }
 
 #[tokio::test]
+async fn vm_for_windows_is_started_by_its_create() {
+    let fake = Cluster::default().serve();
+    let ended =
+        Files::of(&[("office.yaml", "{kind: vm, name: office, template: tiny, os: windows}")]).apply(&fake, &[]).await;
+    assert!(ended.err.contains("vm office is running"), "{}", ended.err);
+    assert!(!fake.asked().iter().any(|line| line.contains("/start")), "{:?}", fake.asked());
+}
+
+#[tokio::test]
 async fn only_differences_are_changed() {
     let cluster = Cluster::default();
     let fake = cluster.serve();

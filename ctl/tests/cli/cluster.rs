@@ -164,7 +164,7 @@ impl Kept {
         let mut made = vm(name, if wanted["start"] == false { "stopped" } else { "running" });
         made["id"] = json!(format!("ec270707-0707-4707-8707-{:012}", self.made));
         made["template"]["name"] = wanted["template"].clone();
-        for field in ["cpus", "memory", "disk", "disks", "labels", "description", "protected", "ssh_keys"] {
+        for field in ["cpus", "memory", "disk", "disks", "labels", "description", "protected", "ssh_keys", "os"] {
             if let Some(value) = wanted.get(field) {
                 made[field] = value.clone();
             }

@@ -129,7 +129,7 @@ async fn installer_of_windows_can_do_without_drivers(cluster: &Cluster, dir: &Pa
     ctl(cluster, &format!("apply -f {}", text(&file)))?;
     for (name, has_drivers) in [("usual", true), ("option", false), ("filed", false)] {
         let hardware = cluster.client(1).vm(&name.parse()?).await?.value.hardware;
-        assert_eq!(hardware.drivers_cd.is_some(), has_drivers, "{name}: {hardware:?}");
+        assert_eq!([hardware.drivers_cd.is_some(), hardware.disk_bus.is_virtio()], [has_drivers; 2], "{name}");
     }
     Ok(())
 }
