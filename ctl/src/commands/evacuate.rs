@@ -21,6 +21,8 @@ use waifud_api::{
 use waifud_model::{name::NodeName, vm::Phase};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A daemon that has just restarted takes the other nodes for silent until it has heard them, which takes less than this.
+const HEARD_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) async fn evacuate(context: &Context, node: &NodeName, restart: bool, dry_run: bool) -> Result<(), Failure> {
     let is_due = |vm: &Vm| vm.node == *node;
@@ -142,6 +144,8 @@ async fn follow(
     let mut clock = context.progress.phase("moving VMs");
     let settled = async {
         let mut due: Vec<Vm> = Vec::new();
+        let mut was_moving = false;
+        let mut silent_since = None;
         loop {
             let (Answer { value: all, freshness }, now) = look(context, node).await?;
             // A witness is always empty, and never marked as evacuated.
@@ -155,8 +159,15 @@ async fn follow(
             let waits =
                 |vm: &&Vm| vm.status.silent.is_none() && (vm.status.stays.is_none() || vm.status.migration.is_some());
             let Some(next) = due.iter().filter(waits).max_by_key(|vm| vm.status.migration.is_some()) else {
+                let is_silent = due.iter().any(|vm| vm.status.silent.is_some());
+                if was_moving && is_silent && silent_since.get_or_insert_with(Instant::now).elapsed() < HEARD_WITHIN {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                    continue;
+                }
                 return Ok(Answer { value: Some(due), freshness });
             };
+            was_moving = true;
+            silent_since = None;
             if context.terminal.err
                 && let Ok(answer) = context.client.vm(&next.name).await
                 && let Some(migration) = answer.value.status.migration

@@ -64,3 +64,21 @@ async fn returning_vms_are_followed_while_the_daemon_is_away() {
     assert_eq!(waited.err.matches("is unreachable; waiting until it is back").count(), 1, "{}", waited.err);
     assert_eq!(waited.code, 6, "{}", waited.err);
 }
+
+#[tokio::test]
+async fn short_silence_does_not_end_the_wait_for_returning_vms() {
+    let looks = AtomicUsize::new(0);
+    let node = crate::apply::node("n9", &json!({}));
+    let fake = Fake::serve(move |line, _| {
+        if line != "GET /api/v1/vms" {
+            return ok(node.clone());
+        }
+        let mut guest = vm("web-1", "running");
+        let look = looks.fetch_add(1, Ordering::Relaxed);
+        guest["status"]["home"] = json!((look < 2).then_some("n9"));
+        guest["status"]["silent"] = json!((look == 1).then(|| json!({})));
+        ok(json!([guest]))
+    });
+    let waited = fake.run(&["node", "restore", "n9"]).await;
+    assert_eq!(waited.code, 0, "{}", waited.err);
+}
