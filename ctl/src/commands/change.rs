@@ -299,6 +299,8 @@ async fn make(
         let preview = context.value(context.client.preview_update(name, update).await?);
         if preview.changes.is_empty() {
             context.hint(&format!("{name} already has these settings; nothing would change"));
+        } else {
+            context.hint(&format!("{name} would change:"));
         }
         return context.out.list(&change::lines(&preview.changes));
     }

@@ -59,6 +59,7 @@ async fn lost_vms_are_restored_as_planned() -> Result<()> {
     ctl(cluster, "node cordon n2")?;
     let (succeeded, refusal) = attempt(cluster, dry_run)?;
     assert!(!succeeded && refusal.contains("cordoned"), "{refusal}");
+    assert_eq!(refusal.matches("cannot be restored").count(), 2, "{refusal}");
     ctl(cluster, "node uncordon n1")?;
     ctl(cluster, "node uncordon n2")?;
 

@@ -1,6 +1,6 @@
 //! `backup restore`: restores one VM, or all that are lost.
 
-use super::{choice::Choice, end, follow};
+use super::{choice::Choice, end, follow, label};
 use crate::{
     complete, confirm,
     context::Context,
@@ -146,10 +146,15 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
     }
     let mut ends = Vec::new();
     let mut plans = Vec::new();
+    let mut refused = Vec::new();
     for backup in &chosen {
         match show_plan(context, backup, query).await {
             Ok(plan) => plans.push((backup, plan)),
-            Err(failure) => ends.push(end(context, Err(failure), chosen.len())?),
+            Err(failure) => {
+                context.hint(&format!("{} cannot be restored:", label(backup)));
+                ends.push(end(context, Err(failure), chosen.len())?);
+                refused.push(label(backup));
+            }
         }
     }
     if dry_run || plans.is_empty() {
@@ -168,6 +173,9 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
             continue;
         }
         ends.push(end(context, restore(context, backup, query, &plan.notes).await.map(drop), chosen.len())?);
+    }
+    if !refused.is_empty() {
+        context.hint(&format!("not restored: {}; remove the cause, and run this command again", refused.join(", ")));
     }
     wait::ended(&ends)
 }
