@@ -53,6 +53,15 @@ impl SideFile {
         self.path.split('/').take_while(|part| !part.contains('*')).last().unwrap_or_default()
     }
 
+    /// The end that the names of all files of this kind share: all that follows the last `*` or `/`.
+    pub const fn suffix(&self) -> &'static str {
+        let mut start = self.path.len();
+        while start > 0 && !matches!(self.path.as_bytes()[start - 1], b'*' | b'/') {
+            start -= 1;
+        }
+        self.path.split_at(start).1
+    }
+
     /// None if the file does not exist, or is skipped.
     pub fn read<T, E: Display>(&self, path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, E>) -> io::Result<Option<T>> {
         match (files::read(path)?.as_deref().map(parse).transpose(), self.damage) {

@@ -29,8 +29,8 @@ pub(super) const DELETED: &str = "deleted";
 /// The one for what moves to other nodes have left behind.
 pub(super) const MOVED: &str = "moved";
 
-const RECORD: &str = "vm.json";
-const RUN_TIME: &str = "seconds";
+const RECORD: &str = side_files::DELETED_VM.suffix();
+const RUN_TIME: &str = side_files::RUN_TIME.suffix();
 
 /// The directory of deleted VMs. All methods block.
 #[derive(Debug, Clone)]

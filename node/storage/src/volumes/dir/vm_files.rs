@@ -41,7 +41,7 @@ use waifud_model::{
 };
 
 const LAYER: &str = ".layer-";
-const TREE: &str = ".tree.json";
+const TREE: &str = side_files::TREE.suffix();
 /// The unit of `st_blocks` (`inode(7)`).
 const BLOCK: u64 = 512;
 

@@ -29,6 +29,7 @@ use waifud_macros::async_trait;
 use waifud_model::{
     ids::{ClusterId, NodeId, VmId},
     name::{NodeName, PoolName},
+    side_files,
     storage::PoolKind,
 };
 
@@ -73,7 +74,7 @@ pub(super) enum Sharing {
 }
 
 pub(super) fn past_of(pool: &PoolName) -> String {
-    format!("{pool}.claim")
+    format!("{pool}{}", side_files::POOL_CLAIM.suffix())
 }
 
 impl Claim {
