@@ -89,7 +89,9 @@ async fn guest_moves_with_all_that_it_has() -> Result<()> {
     let mut from_laptop = Vec::new();
     for node in [2, 3, 1, 3] {
         from_laptop.push(Connections::open(&cluster, &web)?);
-        print_measurement(&says(&cluster, &["migrate", "web", "--to", &format!("n{node}")])?);
+        let report = says(&cluster, &["migrate", "web", "--to", &format!("n{node}")])?;
+        assert!(report.contains("the guest was paused for about"), "{report}");
+        print_measurement(&report);
         let left = std::mem::replace(&mut web, talk.goes_on(&cluster, "web").await?);
         assert_eq!((web.owner, web.boots(&cluster), left.process(&cluster)), (node, 1, None));
         assert_eq!(snapshots(&cluster, &web)?, ["one", "two", "three"]);

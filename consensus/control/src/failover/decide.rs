@@ -127,3 +127,86 @@ pub fn still_runs(Vm { name, .. }: &Vm, CephStatus { watchers, .. }: &CephStatus
         ),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waifud_model::{
+        command::CreateVm,
+        digest::Blake3,
+        failover::FailoverPolicy,
+        ids::VmId,
+        node::{Arch, Capacity},
+        size::ByteSize,
+        vm::{ImageRef, VmSpec},
+    };
+
+    /// What the only other node does with a VM whose own has been silent for so long.
+    fn decision(silent: Duration, ceph: Option<CephStatus>) -> String {
+        let me = NodeId::from_random(1);
+        let image = ImageRef { template: "tiny".parse().unwrap(), version: Blake3::of(b"tiny") };
+        let spec = VmSpec::new(1, ByteSize::gib(1), ByteSize::gib(1), image);
+        let create = CreateVm {
+            id: VmId::from_random([1; 16]),
+            name: "db".parse().unwrap(),
+            node: NodeId::from_random(2),
+            spec: VmSpec { failover: FailoverPolicy::Automatic, ..spec },
+            desired: Desired::Running,
+            past: None,
+            beside_at_most: None,
+            address: None,
+        };
+        let vm = create.record([10, 77, 1, 2].into(), Timestamp(0));
+        let plenty = ByteSize::gib(64);
+        let candidate = Candidate {
+            id: me,
+            name: "n1".parse().unwrap(),
+            alive: true,
+            has_libvirt: true,
+            cordoned: false,
+            capacity: Capacity {
+                cpus: 8,
+                threads: 8,
+                memory: plenty,
+                disk: plenty,
+                arch: Arch::X86_64,
+                kvm: true,
+                bridges: Vec::new(),
+            },
+            platform: Default::default(),
+            reserved: Default::default(),
+            labels: Default::default(),
+            has_template: false,
+            group_count: 0,
+            misfit: None,
+        };
+        let now = Timestamp(silent.as_secs() * 1000);
+        let silences = &Silences { me, observed: Arc::default(), watched_since: Timestamp(0), now };
+        let request = Request::of(&vm.spec);
+        match decide(&vm, &Situation { silences, is_leader: false, request, candidates: vec![candidate], ceph }) {
+            Ok(Action::Nothing) => "nothing".to_owned(),
+            Ok(Action::AskCeph) => "ask".to_owned(),
+            Ok(Action::FailOverHere(_)) => "fail over".to_owned(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn vm_fails_over_only_if_ceph_agrees() {
+        let idle = || CephStatus { epoch: 0, watchers: Vec::new(), is_whole: true };
+        assert_eq!(decision(CUT_OFF_AFTER, Some(idle())), "nothing");
+        for (ceph, expected) in [
+            (None, "ask"),
+            (Some(idle()), "fail over"),
+            (Some(CephStatus { is_whole: false, ..idle() }), "the node of db has not created all its disks"),
+            (
+                Some(CephStatus { watchers: vec!["192.0.2.2:0/1".to_owned()], ..idle() }),
+                "the guest of db still reaches",
+            ),
+            (Some(CephStatus { epoch: 1, ..idle() }), "Ceph knows of a failover"),
+        ] {
+            let decided = decision(LOST_AFTER, ceph);
+            assert!(decided.starts_with(expected), "{decided}");
+        }
+    }
+}
