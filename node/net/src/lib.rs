@@ -11,27 +11,18 @@
 //!                  metadata service ◄── userspace TCP ◄── PacketLink ◄── peer "metadata", in this process ◄┘
 //! ```
 //!
-//! The bridge routes between its guests, with one MAC address on all nodes, so an address works on any node (`net/router.rs`).
+//! The bridge routes between its guests, with one MAC address on all nodes, so an address works on any node (`router.rs`).
 //!
 //! Nothing on a host listens on 169.254.169.254, and a host that has this address itself keeps it: the rule applies only to
 //! packets from the bridge. The metadata service identifies a guest by the remote address of its socket. Three checks make that
-//! address trustworthy, in this order: the tap's filter, the bridge rule, and WireGuard's source check. The answer comes from
-//! the local state, with or without a quorum. Rendered documents are cached until the VM's record or the cluster's defaults
-//! change.
-//!
-//! When a guest reports that cloud-init has finished, waifud records it in the domain's metadata, because cloud-init reports it
-//! only once in each life of the VM.
+//! address trustworthy, in this order: the tap's filter, the bridge rule, and WireGuard's source check.
 //!
 //! Other programs reload firewalls and restart services. Every few seconds a node checks the guests' network and restores what
 //! is missing (`upkeep.rs`): its own table directly, libvirt's filters and dnsmasq through libvirt.
 //!
-//! The mesh's interface, rules and routes stay when the daemon stops. After a restart, traffic continues as soon as the data
-//! plane has taken over the interface. A peer may send from its node's subnet, its aliases for laptops (`net/firewall.rs`) and
-//! the addresses of guests that run there; a laptop, which is not a node, only from its own address. The bridge's dnsmasq asks
-//! our own name server for names of VMs and does not cache them, because a lease would outlive its VM.
-//!
-//! A VM's owner writes to Redis, if it is configured. Other nodes read it only when their state is older than the domain that
-//! they run. Entries are authenticated, so Redis can lose data but not forge it (`docs/cache.md`).
+//! A peer may send from its node's subnet, its aliases for laptops (`firewall.rs`) and the addresses of guests that run there; a
+//! laptop, which is not a node, only from its own address. The bridge's dnsmasq asks our own name server for names of VMs and
+//! does not cache them, because a lease would outlive its VM.
 
 mod addresses;
 mod calls;

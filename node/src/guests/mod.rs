@@ -1,4 +1,14 @@
 //! What guests get besides CPU, memory and disks: metadata, the mesh and names; their usage; their end with the host.
+//!
+//! Metadata comes from the local state, with or without a quorum. Rendered documents are cached until the VM's record or the
+//! cluster's defaults change. A VM's owner also writes to Redis, if it is configured. Other nodes read it only when their state
+//! is older than the domain that they run. Entries are authenticated, so Redis can lose data but not forge it (`docs/cache.md`).
+//!
+//! When a guest reports that cloud-init has finished, waifud records it in the domain's metadata, because cloud-init reports it
+//! only once in each life of the VM.
+//!
+//! The mesh's interface, rules and routes stay when the daemon stops. After a restart, traffic continues as soon as the data
+//! plane has taken over the interface.
 
 pub(crate) mod cache;
 pub(crate) mod documents;

@@ -1,4 +1,4 @@
-//! Translates between VMs and plain libvirt domains, for imports and releases. Pure: `jobs` carries them out.
+//! Translates between VMs and plain libvirt domains, for imports and releases. Pure: `vms/import` carries them out.
 
 mod cards;
 mod disks;

@@ -222,7 +222,8 @@ impl Libvirt {
     /// Answers the installer of Windows, which gives up a few seconds after "Press any key to boot from CD or DVD". Nobody has
     /// opened the screen by then. The keys end when the installer is loading.
     fn press_keys(&self, vm: VmId) {
-        let (Ok(lane), within) = (self.lane_of(vm, "console"), self.config.look) else { return };
+        let Ok(lane) = self.lane_of(vm, "console") else { return };
+        let within = self.config.look;
         waifud_tasks::spawn(async move {
             for _ in 0..KEY_PRESSES {
                 match lane.call("press a key", within, move |session| session.press_key(vm)).await {

@@ -294,7 +294,7 @@ impl Disks for NodeDisks {
         let Some((vm, _)) = Which::of_file(file) else { return };
         let forget = async {
             let read = self.unused_disks.consensus.read(move |view| Ok((view.vm(vm)?, view.orphans()?)));
-            // The file of an orphan has the id of no VM.
+            // A detached disk that has outlived its VM was renamed to an id that no VM has.
             let candidates: Vec<_> = match read.await? {
                 (Some(record), _) => vec![(vm, record.history.detached)],
                 (None, all) => {

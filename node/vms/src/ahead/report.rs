@@ -81,7 +81,8 @@ impl Notes {
     /// The note of a deleted VM stays as long as its disks, and that of a VM on another node as long as its record,
     /// because an older state may bring the VM back. Returns whether a VM is still being deleted.
     async fn sweep(&self, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
-        let (mut all, me): (BTreeSet<_>, _) = (lock(&self.all).keys().copied().collect(), self.me);
+        let mut all: BTreeSet<_> = lock(&self.all).keys().copied().collect();
+        let me = self.me;
         let known = self.consensus.read(move |view| view.vms_on(me)).await?;
         for vm in &known {
             all.remove(&vm.id);

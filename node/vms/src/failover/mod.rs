@@ -7,7 +7,9 @@
 //! Ceph's locks alone let two guests write. The fence is in `volumes/rbd/fence.rs`: a guest starts paused, registers its Ceph
 //! clients, and checks the names before it runs. A failover renames the images, and then puts the registered clients on the
 //! blocklist. Neither asks the other node, so a start needs no quorum. **Each resume must register first**
-//! (`vms/failover/fencing.rs`, which also disconnects the guests of an isolated node).
+//! (`fencing.rs`, which also disconnects the guests of an isolated node), unless it ends a pause of our own in a guest that ran.
+//! `waifud stop-guests` cannot register, because the daemon is gone. If it meets a guest that has just started, only that
+//! guest's watch on its images lets a failover block it.
 //!
 //! The names do not tell a node from its copies. A restored one has another mark than the object `waifud-owner-<node>`. A clone
 //! has the same, so no node blocks, renames or deletes under a live client that another host has registered in its name

@@ -11,7 +11,7 @@
 //!   backups ───► reading ──────┤
 //!          └───► checkpoints ──┤
 //!   other nodes ► moves ───────┤
-//!   reconcile ─────────────────┴─► import, removal ─► release
+//!   reconcile ─────────────────┴─► removal; `import` for an import or a release
 //! ```
 //!
 //! A copy, a restore and an import from files write the disks first, then wait for a quorum and record the VM

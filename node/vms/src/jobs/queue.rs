@@ -33,7 +33,7 @@ pub(crate) enum Work {
     Upkeep,
     /// A backup reads a snapshot, whose files must stay as they are. Upkeep does not merge or move meanwhile.
     Backup,
-    /// Snapshots are sent to the replica, and the same holds.
+    /// Snapshots are sent to the replica. Upkeep does not merge or move their files meanwhile either.
     Round,
     /// A request or upkeep works with the snapshots.
     Job,

@@ -60,7 +60,7 @@ impl Jobs {
         let turn = self.turn(job).await?;
         self.merge_before_reading(job).await;
         self.check_recorded(job.vm).await?;
-        let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await?;
+        let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary)).await?;
         let record = self.record(vm).await?;
         let variables = self.pools.snapshot_variables(vm, &snapshot).await?;
         let (checkpoint, parent) = self.checkpoint(vm, target).await?.unzip();

@@ -34,8 +34,8 @@ impl Jobs {
         Ok(())
     }
 
-    /// Gives each detached disk the id of no VM, because everything with this VM's id goes with it. Fails while the pool
-    /// of one is away.
+    /// Renames each detached disk to a new id that no VM has, because all files with this VM's id are deleted with it. Fails
+    /// while the pool of one is away.
     async fn keep_detached(&self, vm: &Vm) -> Result<()> {
         let detached: BTreeSet<_> = vm.history.detached.iter().map(|disk| Which::Data(disk.into())).collect();
         for disk in self.pools.inventory().await?.iter().filter(|disk| disk.vm == vm.id) {

@@ -31,7 +31,7 @@ impl Jobs {
         name: Option<SnapshotName>,
     ) -> Result<Snapshot> {
         let job = self.begin(vm, Kind::Snapshot, "create", Some(by));
-        job.task.finish(self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual }, 0)).await)
+        job.task.finish(self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual })).await)
     }
 
     /// Deletes a snapshot. Its space is freed afterwards.
@@ -86,7 +86,7 @@ impl Jobs {
     pub async fn source(&self, job: &Job, id: Option<SnapshotId>) -> Result<Snapshot> {
         match id {
             Some(id) => Ok(self.pools.snapshot(job.vm, id).await?),
-            None => self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await,
+            None => self.take(job, Wanted::new(SnapshotKind::Temporary)).await,
         }
     }
 

@@ -75,8 +75,13 @@ const fn counts(kind: SnapshotKind) -> bool {
 }
 
 impl Jobs {
-    /// Takes a snapshot of the VM as it is. `expiring` snapshots will be deleted afterwards, so they do not count.
-    pub(crate) async fn take(&self, job: &Job, wanted: Wanted, expiring: usize) -> Result<Snapshot> {
+    /// Takes a snapshot of the VM as it is.
+    pub(crate) async fn take(&self, job: &Job, wanted: Wanted) -> Result<Snapshot> {
+        self.take_replacing(job, wanted, 0).await
+    }
+
+    /// `expiring` snapshots will be deleted afterwards, so they do not count towards the limit.
+    pub(crate) async fn take_replacing(&self, job: &Job, wanted: Wanted, expiring: usize) -> Result<Snapshot> {
         if self.record(job.vm).await?.spec.hardware.has_user_disks() {
             return Err(VolumeError::Outside.into());
         }

@@ -152,7 +152,7 @@ impl Jobs {
                 drop(job.start(Work::Pass).await?);
                 let _turn = self.scheduled.acquire().await;
                 let expiring = retention::beyond(&all, keep, Some(now)).len();
-                self.take(&job, Wanted::new(SnapshotKind::Scheduled), expiring).await
+                self.take_replacing(&job, Wanted::new(SnapshotKind::Scheduled), expiring).await
             };
             taken = job.task.finish(take.await).map(drop);
         }

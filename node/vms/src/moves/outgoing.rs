@@ -245,7 +245,7 @@ impl Migrator {
     /// Takes the temporary snapshot with this number, unless the move has it already.
     async fn snapshot(&self, job: &Job, migration: &Migration, number: u64) -> Result<SnapshotId> {
         let id = SnapshotId::from_random(migration.id.get() ^ number);
-        Ok(self.jobs.take(job, Wanted { id, name: None, kind: SnapshotKind::Temporary }, 0).await?.id)
+        Ok(self.jobs.take(job, Wanted { id, name: None, kind: SnapshotKind::Temporary }).await?.id)
     }
 
     async fn offer(

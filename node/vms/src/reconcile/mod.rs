@@ -15,6 +15,10 @@
 //!                                          └──> Reports ──> Proposer                     images, network
 //! ```
 //!
+//! The task is the one driver of its VM. A pass first ends a move or a failover (`plan/ending.rs`), then makes sure that the
+//! disks are this node's (`plan/claim.rs`), and only then looks at the domain. The copy for a move is a child of the task, and
+//! runs beside its passes (`task/ending.rs`).
+//!
 //! The owner compares a VM's record with what libvirt reports and plans steps (`reconcile/plan`, pure). All differences between
 //! a running guest and its record are in one list (`plan/differences.rs`): each is applied live or waits for the next start,
 //! with a reason that users see. If a guest refuses a change, this is remembered only for the present generation; forgetting it

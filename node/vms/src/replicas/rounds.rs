@@ -132,7 +132,7 @@ impl Migrator {
     /// The caller has the VM's turn.
     pub(crate) async fn take_point(&self, job: &Job, vm: &Vm, replica: &Replica) -> Result<Snapshot> {
         let kind = SnapshotKind::Point { epoch: vm.moves.epoch, comparisons: replica.comparisons, claimed: None };
-        self.jobs.take(job, Wanted::new(kind), 0).await
+        self.jobs.take(job, Wanted::new(kind)).await
     }
 }
 

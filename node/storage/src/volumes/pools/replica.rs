@@ -208,7 +208,8 @@ impl Pools {
         Ok(volume)
     }
 
-    /// Makes what is here of a VM its replica. Its disks `saved` are deleted, and all others stay under the id of no VM.
+    /// Makes what is here of a VM its replica. Its disks `saved` are deleted. The others get a new id that no VM has, so
+    /// they are listed as unclaimed.
     pub async fn step_back(&self, vm: VmId, saved: &[Which], replica: TaskId) -> Result<()> {
         self.set_replica(vm, replica).await?;
         self.leave_others(vm, saved).await?;

@@ -18,7 +18,8 @@ pub struct SeenDevices {
 impl SeenDevices {
     /// What gives a guest exactly the USB devices that are there.
     pub(super) fn usb_changes(&self, live: &Live) -> Vec<Adjust> {
-        let (wanted, has): (Vec<_>, _) = (self.usb.values().flatten().copied().collect(), &live.extras.usb);
+        let wanted: Vec<_> = self.usb.values().flatten().copied().collect();
+        let has = &live.extras.usb;
         let gone = has.iter().filter(|plug| !wanted.contains(plug)).copied().map(Adjust::DetachUsb);
         gone.chain(wanted.iter().filter(|plug| !has.contains(plug)).copied().map(Adjust::AttachUsb)).collect()
     }
