@@ -184,3 +184,6 @@ install_walk() { tests/lab/install-walk.sh; }
 
 suite tutorial_walk release 20
 tutorial_walk() { tests/lab/tutorial-walk.sh; }
+
+suite bridge_walk release 15
+bridge_walk() { tests/lab/bridge-walk.sh; }
