@@ -1,4 +1,4 @@
-// The network cards of a VM on bridges. The API has three lists for them, in the same order.
+// The network cards of a VM. The API has lists for those on bridges, all in the same order.
 
 /** @typedef {{bridge: string, mac?: string, vlans?: string}} Card */
 
@@ -15,3 +15,12 @@ export const withCards = (vm, cards) => ({
   macs: vm.macs ? cards.map(({ mac }) => mac ?? "auto").join(",") : undefined,
   vlans: vm.vlans || cards.some(({ vlans }) => vlans) ? cards.map(({ vlans }) => vlans || "none").join(",") : undefined,
 });
+
+/** @param {{cluster_card?: boolean}} vm */
+export const hasClusterCard = (vm) => vm.cluster_card !== false;
+
+/** The addresses that work. Without the cluster's card, `ip` is only reserved. @param {Vm} vm */
+export const addressesOf = (vm) => [
+  ...(vm.ip && hasClusterCard(vm) ? [vm.ip] : []),
+  ...(vm.status.lan_addresses ?? []),
+];

@@ -73,6 +73,7 @@ const PHRASES = {
   snapshot: (name, { snapshot }) => (name ? `got the snapshot ${name}` : `had its snapshot ${snapshot.old} deleted`),
   detached: (disk, { detached }) =>
     disk ? `had its disk ${disk} detached` : `gave up its detached disk ${detached.old}`,
+  forward: (text, { forward }) => (text ? `got the forward ${text}` : `lost the forward ${forward.old}`),
   storage: (text) => `reported: ${text}`,
   retention: (rule) => `got a retention rule for ${rule}`,
   schedule: schedule("snapshots"),

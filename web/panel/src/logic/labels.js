@@ -14,6 +14,9 @@ export const lines = (text) =>
     .map((line) => line.trim())
     .filter(Boolean);
 
+/** The items of a list with commas or spaces between them. @param {string} text */
+export const words = (text) => text.split(/[\s,]+/).filter(Boolean);
+
 /** Throws if a line has no key. @param {string} text @returns {Record<string, string>} */
 export function parseLabels(text) {
   const pairs = lines(text).map((line) => {

@@ -1,4 +1,5 @@
 // The order of the list of VMs, and the part of it that is rendered.
+import { addressesOf } from "./cards.js";
 import { hasFailed, vmState } from "./states.js";
 
 /** @param {Vm} vm */
@@ -10,7 +11,7 @@ const KEYS = {
   state: (vm) => vmState(vm).text,
   since: (vm) => -Date.parse(vm.status.since ?? "") || 0,
   node: (vm) => vm.node,
-  address: (vm) => vm.ip ?? "",
+  address: (vm) => addressesOf(vm)[0] ?? "",
   cpu: (vm) => vm.status.cpu_percent ?? -1,
   memory: (vm) => vm.status.memory_used ?? -1,
   disk: diskTotal,

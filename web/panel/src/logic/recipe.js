@@ -16,6 +16,7 @@ import { cardsOf } from "./cards.js";
  * @property {string} [cd]
  * @property {Record<string, string>} [disks]
  * @property {string[]} [bridges]
+ * @property {string[]} [forwards]
  * @property {string} [vlans]
  * @property {boolean} [secure_boot]
  * @property {Record<string, string>} [labels]
@@ -34,9 +35,14 @@ const option = (name, value) => `${name}${value.startsWith("-") ? "=" : " "}${sh
 
 /** The fields that `asCommand` writes by name. Every other one has an option of its own name, or is one of `FLAGS`. */
 const WRITTEN =
-  /^(name|template|cpus|memory|disks?|node|node_labels|spread|address|pool|cd|bridges|vlans|secure_boot|labels|ssh_keys|user_data|network_config|start)$/;
+  /^(name|template|cpus|memory|disks?|node|node_labels|spread|address|pool|cd|bridges|forwards|vlans|secure_boot|labels|ssh_keys|user_data|network_config|start)$/;
 /** @type {Record<string, string>} */
-const FLAGS = { protected: "--protect", autostart: "--no-autostart", devices: "--device" };
+const FLAGS = {
+  protected: "--protect",
+  autostart: "--no-autostart",
+  devices: "--device",
+  cluster_card: "--cluster-card no",
+};
 
 /** @param {[string, unknown]} field */
 function otherOption([name, value]) {
@@ -59,6 +65,7 @@ export function asCommand(vm, count = 1) {
     ...given({ "--address": vm.address, "--pool": vm.pool, "--cd": vm.cd }),
     ...pairs("--add-disk", vm.disks),
     ...cardsOf(vm).map(({ bridge, vlans }) => option("--bridge", vlans ? `${bridge}:${vlans}` : bridge)),
+    ...(vm.forwards ?? []).map((ports) => option("--forward", ports)),
     ...pairs("--label", vm.labels),
     ...Object.entries(vm.secure_boot ? { ...vm, firmware: "secure" } : vm).flatMap(otherOption),
     ...(count > 1 ? [`--count ${count}`] : []),
@@ -89,10 +96,10 @@ function block(text) {
   return `|${text.endsWith("\n") ? "" : "-"}\n${rows.map((row) => row && `  ${row}`).join("\n")}`;
 }
 
-/** @param {{start: boolean}} vm with the fields of a request */
-export function asFile({ start, ...fields }) {
+/** @param {{start: boolean, name?: string, forwards?: string[]}} vm with the fields of a request */
+export function asFile({ start, forwards = [], ...fields }) {
   const rows = ["kind: vm"];
-  for (const [key, value] of Object.entries(fields)) {
+  for (const [key, value] of Object.entries(/** @type {object} */ (fields))) {
     if (typeof value === "number" || typeof value === "boolean") rows.push(`${key}: ${value}`);
     else if (typeof value === "string" && /^(user_data|network_config)$/.test(key))
       rows.push(`${key}: ${block(value)}`);
@@ -101,5 +108,7 @@ export function asFile({ start, ...fields }) {
     else if (value) rows.push(`${key}:`, ...Object.entries(value).map(([k, v]) => `  ${scalar(k)}: ${scalar(v)}`));
   }
   if (!start) rows.push("running: false");
+  for (const ports of forwards)
+    rows.push("---", "kind: forward", `vm: ${scalar(fields.name ?? "")}`, `ports: ${scalar(ports)}`);
   return `${rows.join("\n")}\n`;
 }

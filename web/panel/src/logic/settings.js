@@ -22,6 +22,7 @@ const NAMES = {
   net_rate: "network rate",
   vlans: "VLANs on bridges",
   drivers_cd: "CD with drivers",
+  cluster_card: "card in the cluster's network",
 };
 
 /** Where the name alone would not do as a label. @type {Record<string, string>} */

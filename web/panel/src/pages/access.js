@@ -3,7 +3,7 @@ import { send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
 import { count, duration, moment, size, word } from "../logic/format.js";
 import { actorText, effectText } from "../logic/history.js";
-import { labelsText, lines, parseLabels } from "../logic/labels.js";
+import { labelsText, lines, parseLabels, words } from "../logic/labels.js";
 import { missingRight } from "../logic/rights.js";
 import { resource } from "../store/resource.js";
 import { go, route } from "../store/route.js";
@@ -55,12 +55,17 @@ const TOKEN_FIELDS = [
     hint: "Separated by commas. br0:20+30-39 allows VLANs.",
   },
   { name: "devices", label: "Devices for the VMs in the scope", hint: "Separated by commas." },
+  {
+    name: "forwards",
+    label: "Forwards for the VMs in the scope",
+    hint: "Ports, ranges and floating addresses, such as 443, 8000-8099, 192.168.1.50.",
+  },
 ];
 
 /** @param {Record<string, string>} values */
 async function createToken(values) {
   const { description, role, valid, scope, max_vms, max_cpus, max_memory, max_disk } = values;
-  const [cards, devices] = [values.bridges, values.devices].map((text) => lines(text.replaceAll(",", "\n")));
+  const [cards, devices, forwards] = [values.bridges, values.devices, values.forwards].map(words);
   const tagged = cards.filter((card) => card.includes(":")).map((card) => card.split(":"));
   const on = (/** @type {string} */ bridge) =>
     tagged.flatMap(([name, ids]) => (name === bridge ? [ids] : [])).join("+");
@@ -77,6 +82,7 @@ async function createToken(values) {
     bridges: cards.length ? cards.filter((card) => !card.includes(":")) : undefined,
     vlans: tagged.length ? Object.fromEntries(tagged.map(([bridge]) => [bridge, on(bridge)])) : undefined,
     devices: devices.length ? devices : undefined,
+    forwards: forwards.length ? forwards : undefined,
   });
   ask({
     title: "Your new token",
@@ -86,7 +92,9 @@ async function createToken(values) {
 }
 
 /** @param {Api.ApiToken} token */
-function scopeText({ scope = {}, bridges = [], vlans = {}, devices = [], max_vms, max_cpus, max_memory, max_disk }) {
+function scopeText(token) {
+  const { scope = {}, bridges = [], vlans = {}, devices = [], forwards = [] } = token;
+  const { max_vms, max_cpus, max_memory, max_disk } = token;
   const limits = [
     max_vms != null && count(max_vms, "VM"),
     max_cpus != null && count(max_cpus, "CPU"),
@@ -94,7 +102,9 @@ function scopeText({ scope = {}, bridges = [], vlans = {}, devices = [], max_vms
     max_disk != null && `${size(max_disk)} of disk`,
   ].filter(Boolean);
   const cards = [...bridges, ...Object.entries(vlans).map((pair) => pair.join(":"))];
-  const lists = Object.entries({ "at most": limits, bridges: cards, devices }).filter(([, list]) => list.length);
+  const lists = Object.entries({ "at most": limits, bridges: cards, devices, forwards }).filter(
+    ([, list]) => list.length,
+  );
   return [labelsText(scope, ", ") || "All VMs", ...lists.map(([what, list]) => `${what} ${list.join(", ")}`)].join(
     "; ",
   );

@@ -1,4 +1,5 @@
-// The guests' network: subnets, names, and the laptops and phones that may reach the guests.
+// The guests' network: forwards, subnets, names, and the laptops and phones that may reach the guests.
+import { forwardsSection } from "../actions/forwards.js";
 import { send } from "../api/client.js";
 import { vmsWith } from "../logic/addresses.js";
 import { count, moment } from "../logic/format.js";
@@ -62,6 +63,7 @@ export default view(html, (life) => {
   return {
     store,
     peers,
+    forwards: forwardsSection(),
     add: () => ({
       label: "Add a laptop…",
       reason:

@@ -49,6 +49,8 @@ export function whyNotAllowed(need) {
   return missingRight(store.session, need) || lost;
 }
 
+export const hasForwards = () => (store.cluster?.feature_level ?? 1) >= 4;
+
 /** The nodes that can have VMs. */
 export const hosts = () => store.nodes.filter((node) => !node.witness);
 

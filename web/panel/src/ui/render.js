@@ -45,6 +45,7 @@ export function renderCell(cell) {
     node = element("span", `state ${cell.shape}`, icon, node);
   }
   if (cell.href) node = Object.assign(element("a", "", node), { href: cell.href });
+  if (cell.isExternal) Object.assign(node, { target: "_blank", rel: "noreferrer" });
   if (cell.class) node.className += ` ${cell.class}`;
   return cell.bar ? [node, bar(cell.bar)] : [node];
 }

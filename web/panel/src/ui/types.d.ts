@@ -6,6 +6,8 @@ type Cell = string | number | undefined | Piece | Cell[];
 interface Piece {
   text?: string;
   href?: string;
+  /** The link opens in a new tab. */
+  isExternal?: boolean;
   /** The shape of a state: `running`, `off`, `busy`, `paused`, `warn`, `silent` or `failed`. */
   shape?: string;
   /** Fractions from 0 to 1. */

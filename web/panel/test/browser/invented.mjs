@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { backupSteps } from "./invented/backup-steps.mjs";
 import { inventCluster, inventVm } from "./invented/data.mjs";
+import { forwardSteps } from "./invented/forward-steps.mjs";
 import { PAGES } from "./invented/pages.mjs";
 import { replicaSteps } from "./invented/replica-steps.mjs";
 import { serve } from "./invented/server.mjs";
@@ -193,6 +194,7 @@ const steps = {
 
   ...backupSteps,
   ...replicaSteps,
+  ...forwardSteps,
 
   async "the chosen theme outlives the page"(page) {
     await page.getByRole("button", { name: "Account and settings" }).click();

@@ -24,6 +24,8 @@ test("events read as a user would write them", () => {
     ["changed", { user_data: `blake3:${DIGEST} 90 bytes` }, "web had its cloud-config changed"],
     ["changed", { "labels.env": ["prod", undefined] }, "web lost the label env"],
     ["changed", { migration: "switched", node: ["a", "b"] }, "web moved from a to b"],
+    ["changed", { forward: "8080:80/tcp" }, "web got the forward 8080:80/tcp"],
+    ["changed", { forward: ["53/udp", undefined] }, "web lost the forward 53/udp"],
     ["changed", { some_new_field: "x" }, "web had its some new field changed to x"],
   ];
   for (const [kind, fields, wanted] of cases) assert.equal(sentence(kind, fields), wanted);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { compareSync } from "bcryptjs";
-import { parse } from "yaml";
+import { parse, parseAllDocuments } from "yaml";
 import { hashOf } from "../../src/logic/password.js";
 import { asCommand, asFile } from "../../src/logic/recipe.js";
 import { emptyDraft, requestOf } from "../../src/pages/create/draft.js";
@@ -47,6 +47,17 @@ test("the shell passes every text on unchanged", () => {
 
 test("a value with a dash is not an option", () => {
   assert.deepEqual(received({ ...VM, name: "--help" }).slice(0, 2), ["create", "-n=--help"]);
+});
+
+test("forwarded ports become options, and documents of their own", () => {
+  const { forwards } = requestOf({ ...emptyDraft(), forwards: "8080:80, 53/udp" }, 0, []);
+  assert.deepEqual(received({ ...VM, forwards }).slice(9, -1), ["--forward", "8080:80", "--forward", "53/udp"]);
+  const [vm, ...others] = parseAllDocuments(asFile({ ...VM, forwards })).map((document) => document.toJS());
+  assert.equal(vm.forwards, undefined);
+  assert.deepEqual(
+    others,
+    forwards.map((ports) => ({ kind: "forward", vm: "web-1", ports })),
+  );
 });
 
 test("Secure Boot, VLANs and devices have the spellings of the command line", () => {

@@ -11,7 +11,7 @@ import { isIso, templateLabel } from "../../logic/templates.js";
 import { recall, remember } from "../../store/preferences.js";
 import { enqueue } from "../../store/queue.js";
 import { go, route } from "../../store/route.js";
-import { hosts, putVm, store, whyNoChange } from "../../store/store.js";
+import { hasForwards, hosts, putVm, store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
 import { cloudInitFields } from "../../ui/cloud-init-fields.js";
@@ -30,7 +30,7 @@ const typed = (/** @type {object} */ fields) => JSON.stringify({ ...fields, temp
 warnBeforeClosing(() => typed(draft) !== typed(emptyDraft()));
 
 /** These have fields further up. */
-const PLACED = ["node_labels", "spread", "pool"];
+const PLACED = ["node_labels", "spread", "pool", "cluster_card"];
 const COUNT_MAX = 100;
 
 const templates = () => [...store.templates].sort((a, b) => Number(isIso(a)) - Number(isIso(b)));
@@ -41,6 +41,8 @@ const number = () => Number(draft.count);
 function request() {
   if (!Number.isInteger(number()) || number() < 1 || number() > COUNT_MAX)
     throw new Error(`the number of VMs must be from 1 to ${COUNT_MAX}`);
+  if (number() > 1 && draft.forwards.trim())
+    throw new Error("several VMs cannot each have the same port; give them a label, and forward to that label");
   // An installer reads no cloud-init data.
   const given = installs() ? { ...draft, keys: "", password: "", cd: "" } : draft;
   return requestOf(given, installs() ? 0 : (chosen()?.versions[0]?.virtual_size ?? 0), store.settings);
@@ -145,6 +147,7 @@ export default view(html, (life) => {
   return {
     store,
     hosts,
+    hasForwards,
     draft,
     check,
     sending,
@@ -172,6 +175,7 @@ export default view(html, (life) => {
         .map((setting) =>
           settingField(setting, setting.choices.length || setting.default === true ? setting.default : ""),
         ),
+    hasClusterCard: () => draft.settings.cluster_card !== "",
     textOf: (/** @type {Field} */ { name, value }) => draft.settings[name] ?? value,
     /** @param {string} name @param {HTMLInputElement} input */
     setSetting(name, { type, checked, value }) {

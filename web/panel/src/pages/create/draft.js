@@ -1,6 +1,6 @@
 // What the user has entered for a new VM, and the request that follows from it.
 import { publicKeys } from "../../logic/keys.js";
-import { parseLabels } from "../../logic/labels.js";
+import { parseLabels, words } from "../../logic/labels.js";
 import { withPassword } from "../../logic/password.js";
 import { settingValue } from "../../logic/settings.js";
 
@@ -34,6 +34,7 @@ export function emptyDraft() {
     nodeLabels: "",
     spread: "",
     address: "",
+    forwards: "",
     pool: "",
     cd: "",
     disks: /** @type {{name: string, size: string}[]} */ ([]),
@@ -55,6 +56,7 @@ export function requestOf(draft, leastDisk, settings) {
   const preset = SIZES.find(({ id }) => id === draft.size);
   const keys = publicKeys(draft.keys);
   const labels = parseLabels(draft.labels);
+  const forwards = words(draft.forwards);
   const disks = Object.fromEntries(draft.disks.map(({ name, size }) => [name.trim(), size.trim()]));
   if (Object.keys(disks).length < draft.disks.length) throw new Error("two disks have the same name");
   // Without a size, the server chooses one that is large enough for the template.
@@ -83,6 +85,7 @@ export function requestOf(draft, leastDisk, settings) {
     cd: draft.cd || undefined,
     disks: draft.disks.length ? disks : undefined,
     bridges: draft.bridges.length ? [...draft.bridges] : undefined,
+    forwards: forwards.length ? forwards : undefined,
     labels: Object.keys(labels).length ? labels : undefined,
     ssh_keys: keys.length ? keys : undefined,
     memory_max: draft.memoryMax.trim() || undefined,

@@ -1,6 +1,7 @@
 // The head of a VM's page: its state with the reason, its addresses, power, pending changes, and the tabs.
 import { canFailOver, failOver } from "../../actions/failover.js";
 import { query } from "../../logic/addresses.js";
+import { addressesOf, hasClusterCard } from "../../logic/cards.js";
 import { completeVm } from "../../logic/defaults.js";
 import { age, capitalized } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
@@ -70,16 +71,18 @@ export function details(first) {
         ];
       },
       addresses() {
-        const { ip, name } = vm();
+        const { name } = vm();
+        const hasCard = hasClusterCard(vm());
         const texts = {
-          address: ip,
-          name: store.net && `${name}.${store.net.domain}`,
-          command: `waifuctl ssh ${name}`,
+          address: addressesOf(vm())[0],
+          name: hasCard && store.net && `${name}.${store.net.domain}`,
+          command: hasCard && `waifuctl ssh ${name}`,
         };
         return Object.entries(texts).flatMap(([what, text]) => (text ? [{ what, text }] : []));
       },
       changes: () => (["", "hardware", "cloud-config"].includes(currentTab().id) && vm().status.changes) || [],
       fieldName: (/** @type {string} */ field) => capitalized(settingName(field)),
+      valueText: (/** @type {string} */ value) => ({ true: "yes", false: "no" })[value] ?? value,
       power: () => [...(vm().status.silent && canFailOver(vm()) ? [failOver([vm()])] : []), ...powerActions(vm())],
       rebootNow: () => ({ ...reboot(vm()), label: "Reboot now…" }),
       takeBack: () => takeBack(vm()),

@@ -117,8 +117,10 @@ export async function takeBack(vm) {
   const changes = vm.status.changes ?? [];
   const possible = changes.filter(({ field }) => isPlain(field) || /^(cpus|memory|memory_max)$/.test(field));
   if (!possible.length) throw new Error("changes of disks, cards and cloud-init cannot be taken back here");
-  await changeVm(
-    vm,
-    Object.fromEntries(possible.map(({ field, now }) => [field, field === "cpus" ? Number(now) : now])),
-  );
+  /** @param {{field: string, now: string}} change */
+  function present({ field, now }) {
+    const isYesOrNo = typeof store.settings.find(({ name }) => name === field)?.default === "boolean";
+    return isYesOrNo ? now === "true" : field === "cpus" ? Number(now) : now;
+  }
+  await changeVm(vm, Object.fromEntries(possible.map((change) => [change.field, present(change)])));
 }

@@ -3,7 +3,7 @@ import { exportDisk } from "../../actions/export-disk.js";
 import { changeVm } from "../../actions/vms.js";
 import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
-import { cardsOf, withCards } from "../../logic/cards.js";
+import { cardsOf, hasClusterCard, withCards } from "../../logic/cards.js";
 import { size, sizeInput, sizeValue } from "../../logic/format.js";
 import { hasScope } from "../../logic/rights.js";
 import { settingFact } from "../../logic/settings.js";
@@ -17,6 +17,8 @@ import { view } from "../../ui/view.js";
 import { editSettings, resize } from "./edit.js";
 import html from "./hardware.html";
 import { bootFromCd } from "./menu.js";
+
+const BRIDGE_MANUAL = "/usr/share/doc/waifud/network.md#making-a-bridge";
 
 /** The root disk has an empty name. @typedef {{name: string, size?: number, pool: string}} Disk */
 
@@ -193,7 +195,7 @@ function addCard(vm) {
       submit: "Add the card",
       run: ({ bridge, vlans }) => changeVm(vm, withCards(vm, [...cardsOf(vm), { bridge, vlans }])),
     },
-    bridges.length ? "" : `${vm.node} offers no bridge.`,
+    bridges.length ? "" : `${vm.node} offers no bridge. To make one, see ${BRIDGE_MANUAL} on that node.`,
   );
 }
 
@@ -207,6 +209,20 @@ function removeCard(vm, index) {
     risk: true,
     run: () => changeVm(vm, withCards(vm, others)),
   });
+}
+
+/** @param {Vm} vm @returns {Action[]} */
+function clusterCardActions(vm) {
+  if (!store.settings.some(({ name }) => name === "cluster_card")) return [];
+  const has = hasClusterCard(vm);
+  const verb = has ? "Remove" : "Add";
+  const text = has
+    ? "From its next start, no forward reaches the VM, and its name does not resolve. Its address stays reserved."
+    : "The VM gets the card, with its reserved address, at its next start.";
+  const run = () => changeVm(vm, { cluster_card: !has });
+  return [
+    asking(`${verb}…`, { title: `${verb} the cluster's card`, text, submit: `${verb} the card`, risk: has, run }),
+  ];
 }
 
 /** @param {() => Vm} vm */
@@ -234,6 +250,7 @@ export function hardwareTab(vm) {
       const now = actual.value?.disks.find((disk) => (disk.name ?? "") === name)?.pool ?? pool;
       return now === pool ? pool : `moving from ${now} to ${pool}`;
     }
+    const clusterAddress = () => (hasClusterCard(vm()) ? vm().ip : `no card; ${vm().ip} is reserved`);
     return {
       diskProblem: () => (actual.value?.problem ? { detail: actual.value.problem } : actual.problem),
       addDisk: () => addDisk(vm()),
@@ -263,10 +280,10 @@ export function hardwareTab(vm) {
         columns: [
           { title: "Network", cell: (index) => vm().bridges[index] ?? "Cluster" },
           { title: "VLANs", isLabelled: true, cell: (index) => cardsOf(vm())[index]?.vlans },
-          { title: "Address", cell: (index) => (index < 0 ? vm().ip : "set by that network") },
-          { title: "MAC address", cell: (index) => (index < 0 ? vm().mac : (cardsOf(vm())[index]?.mac ?? "auto")) },
+          { title: "Address", cell: (index) => (index < 0 ? clusterAddress() : "set by that network") },
+          { title: "MAC address", cell: (index) => (index < 0 ? vm().mac : vm().bridge_macs?.[index]) },
         ],
-        actions: (index) => (index < 0 ? [] : [removeCard(vm(), index)]),
+        actions: (index) => (index < 0 ? clusterCardActions(vm()) : [removeCard(vm(), index)]),
       }),
       machine: factList(() => [
         ["CPUs", vm().cpus],

@@ -2,8 +2,9 @@
 import { askToDelete } from "../../actions/delete-vms.js";
 import { replicaActions } from "../../actions/replicas.js";
 import { changeVm, moveVms, power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
-import { send } from "../../api/client.js";
+import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
+import { hasClusterCard } from "../../logic/cards.js";
 import { isIso, NO_ISO, templateLabel } from "../../logic/templates.js";
 import { go } from "../../store/route.js";
 import { putVm, store, whyNoChange, whyNotAllowed } from "../../store/store.js";
@@ -43,10 +44,14 @@ function askToRename(vm) {
 }
 
 /** @param {Vm} vm @param {string} [snapshot] */
-export function askToCopy(vm, snapshot) {
+export async function askToCopy(vm, snapshot) {
+  /** @type {Api.Forward[]} */
+  const forwards = hasClusterCard(vm) ? await read(`/net/forwards${query({ vm: vm.name })}`) : [];
+  const joined = forwards.flatMap(({ labels, opening }) => (labels ? [opening] : [])).join(", ");
+  const note = joined && ` It keeps the labels, so it also gets connections to ${joined}.`;
   ask({
     title: snapshot ? `Copy the snapshot ${snapshot}` : `Copy ${vm.name}`,
-    text: `The new VM gets copies of all disks and settings, and runs on ${vm.node}.`,
+    text: `The new VM gets copies of all disks and settings, and runs on ${vm.node}.${note}`,
     fields: [
       { name: "to", label: "Name of the new VM", value: `${vm.name}-copy`, required: true },
       { name: "stopped", kind: "check", label: "Leave it stopped" },

@@ -1,4 +1,4 @@
-// The first tab of a VM: charts, details and its latest events.
+// The first tab of a VM: charts, forwards, details and its latest events.
 
 import { isOnCeph } from "../../actions/failover.js";
 import { labelLinks } from "../../logic/addresses.js";
@@ -56,6 +56,7 @@ export function summaryTab(vm) {
         const { charts } = await import("../../ui/charts.js");
         return charts(() => ({ path: `/vms/${vm().id}/usage`, cpus: vm().cpus, memory: vm().memory }));
       }),
+      forwards: lazy(async () => (await import("../../actions/forwards.js")).forwardsSection(vm)),
       facts: factList(() => facts(vm())),
       events: eventList(() => eventsOf(history.value, vm().id)),
       actions: () => [resize(vm()), editSettings(vm())],

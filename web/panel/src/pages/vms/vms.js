@@ -1,6 +1,7 @@
 // The list of VMs. Its filter and order are in the URL.
 import Alpine from "@alpinejs/csp";
 import { labelLinks, query } from "../../logic/addresses.js";
+import { addressesOf } from "../../logic/cards.js";
 import { filterState, filterVms, withStatus } from "../../logic/filter.js";
 import { age, count, fraction, percent, size, sizeOf, UNKNOWN, word } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
@@ -135,6 +136,7 @@ export default view(html, (life) => {
     sortLink: (/** @type {string} */ id) => `/vms${query({ q: filter(), sort: sort() === id ? `-${id}` : id })}`,
     vmLink: (/** @type {Vm} */ vm) => `/vms/${vm.name}${query({ q: filter() })}`,
     since: (/** @type {Vm} */ vm) => age(vm.status.silent ? vm.status.silent.since : vm.status.since, store.now),
+    address: (/** @type {Vm} */ vm) => addressesOf(vm)[0],
     disk: (/** @type {Vm} */ vm) => size(diskTotal(vm) || undefined),
     cpu,
     memory,

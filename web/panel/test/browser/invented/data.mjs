@@ -1,6 +1,7 @@
 // An invented cluster, as the answers of the API by path. It shows what three small real nodes cannot: many VMs, a
 // silent node, a failed VM, running tasks and an hour of usage.
 import { inventBackups } from "./backups.mjs";
+import { inventForwards } from "./forwards.mjs";
 import { inventReplicas } from "./replicas.mjs";
 
 const GIB = 2 ** 30;
@@ -74,7 +75,7 @@ function inventNode(name, index, vms) {
     kvm: true,
     arch: "x86_64",
     machine: "pc-q35-7.2",
-    bridges: ["br-lan"],
+    bridges: name === SILENT ? [] : ["br-lan"],
     pools: name === SILENT ? [] : [pool("default", 1400, 900 - index * 150), pool("fast", 440, 120)],
     labels: { rack: "a" },
     version: "0.1.0",
@@ -109,6 +110,7 @@ function inventEvents() {
   return [
     event(3000, "shop-web-1", "started", { kind: "node", node: "kaki" }),
     event(900, "shop-web-1", "changed", admin, [{ field: "labels.env", new: "prod" }]),
+    event(600, "shop-web-1", "changed", admin, [{ field: "forward", new: "8080:80/tcp" }]),
     event(240, "shop-web-1", "changed", admin, [{ field: "disks.uploads", old: "100 GiB", new: "200 GiB" }]),
     event(200, "shop-web-1", "opened", admin, [{ field: "console", new: "serial" }]),
     event(170, "wiki", "changed", { kind: "local", node: "yuzu", uid: 0 }, [
@@ -127,9 +129,13 @@ export function inventCluster(count = NAMES.length) {
   Object.assign(shown, {
     disks: { uploads: 200 * GIB },
     bridges: ["br-lan"],
+    bridge_macs: ["52:54:01:4d:01:18"],
     description: "The shop's first web server",
   });
   shown.status.changes = [{ field: "cpus", now: "2", wanted: "4", why: "the guest cannot add CPUs while it runs" }];
+  const router = vms.find(({ name }) => name === "vpn");
+  Object.assign(router, { cluster_card: false, bridges: ["br-lan"], bridge_macs: ["52:54:01:4d:01:23"] });
+  router.status.lan_addresses = ["192.0.2.77"];
   const events = inventEvents();
   const template = (name, size, users) => ({
     name,
@@ -175,7 +181,7 @@ export function inventCluster(count = NAMES.length) {
   const mesh = (index) => ({ key: `${"A".repeat(43)}=`, endpoint: `192.0.2.${index + 1}:7444` });
   return {
     "/session": { name: "admin", role: "admin", scope: {}, cookie: true },
-    "/cluster": { answered_by: "yuzu", quorum: true, feature_level: 3, advice: [silence] },
+    "/cluster": { answered_by: "yuzu", quorum: true, feature_level: 4, advice: [silence] },
     "/schema/vm-settings": [
       setting("description", ""),
       setting("restart", "on_failure", ["on_failure", "always", "never"]),
@@ -183,6 +189,7 @@ export function inventCluster(count = NAMES.length) {
       setting("protected", false),
       { ...setting("firmware", "bios", ["bios", "uefi"]), waits: true },
       { ...setting("boot_order", "disk,cd"), waits: true },
+      { ...setting("cluster_card", true), waits: true, since: 4 },
     ],
     "/vms": vms,
     "/nodes": NODES.map((name, index) => inventNode(name, index, vms)),
@@ -246,6 +253,7 @@ export function inventCluster(count = NAMES.length) {
         role: "operator",
         scope: { team: "ci" },
         max_vms: 8,
+        forwards: ["8000-8099", "192.0.2.60"],
         created_at: ago(9 * DAY),
         expires_at: ago(-21 * DAY),
       },
@@ -262,6 +270,7 @@ export function inventCluster(count = NAMES.length) {
       })),
     },
     "/net/peers": [{ name: "laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
+    "/net/forwards": inventForwards(vms),
     ...inventBackups(vms, ago),
     ...inventReplicas(vms, ago),
     "/disks": {

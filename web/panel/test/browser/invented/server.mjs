@@ -42,7 +42,9 @@ export async function serve(answers, port = 0) {
     }
     const path = pathname.slice("/api/v1".length);
     const name = searchParams.has("dry_run") || request.method !== "GET" ? `${request.method} ${path}` : path;
-    const answer = cluster.answers[name + search] ?? find(cluster.answers, name);
+    let answer = cluster.answers[name + search] ?? find(cluster.answers, name);
+    if (name === "/net/forwards" && searchParams.has("vm"))
+      answer = answer.filter(({ vms }) => vms.some((vm) => vm.name === searchParams.get("vm")));
     if (answer && (request.method === "GET" || searchParams.has("dry_run"))) {
       return response.end(typeof answer === "string" ? answer : JSON.stringify(answer));
     }

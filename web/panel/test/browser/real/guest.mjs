@@ -191,6 +191,29 @@ export const guestSteps = {
     await inspect(page);
   },
 
+  async "a forward is added, linked and deleted"(page, { origins }) {
+    await tab(page, "Summary");
+    await sees(page, "add a forward to open a port");
+    await button(page, "Add a forward…").click();
+    await submit(page, "Add the forward", { Ports: "7443:80" });
+    await sees(dialog(page).getByRole("alert"), "7443");
+    await submit(page, "Add the forward", { Ports: "8080:80" });
+    await sees(dialog(page), "8080/tcp leads to web-1");
+    await sees(dialog(page), `${new URL(origins[1]).hostname} (n2)`);
+    await inspect(page);
+    await closeDialog(page);
+    const url = `http://${new URL(page.url()).hostname}:8080`;
+    assert.equal(await link(row(page, "8080/tcp"), url).getAttribute("href"), url);
+    await sees(page, "got the forward 8080:80/tcp");
+    await inspect(page);
+    await visit(page, "/network", "Gateway and DNS");
+    await sees(row(page, "8080/tcp"), /^Ready$/);
+    await button(page, "Delete the forward 8080/tcp").click();
+    await submit(page, "Delete the forward");
+    await closed(page);
+    await sees(page, "A forward opens a port");
+  },
+
   async "the search is in the URL, and actions have results"(page) {
     await page.keyboard.press("?");
     await sees(dialog(page), "Keys and search");
