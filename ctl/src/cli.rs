@@ -176,7 +176,7 @@ pub(crate) enum Command {
     /// Name USB and PCI devices, disks and directories of nodes for VMs
     #[command(subcommand)]
     Device(device::Command),
-    /// Show subnets, and manage WireGuard peers that reach the VMs from outside
+    /// Reach VMs from outside: forwards, floating addresses, WireGuard peers, subnets
     #[command(subcommand)]
     Net(net::Command),
     /// Show the cluster's status, back it up, and manage join tokens

@@ -13,6 +13,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 self=$here/$(basename "${BASH_SOURCE[0]}")
 lab=/run/waifud-lab/demo
 nodes=(n1 n2 n3)
+page=http://192.0.2.3:8080/
 programs=${CARGO_TARGET_DIR:-$here/../../target}/demo
 
 die() { echo "demo: $*" >&2 && exit 1; }
@@ -101,12 +102,10 @@ up() {
 	step "the nodes and the VM, seen from n2"
 	on n2 waifuctl node list --output table
 	on n2 waifuctl show web-1 --output table
-	local address owner
-	address=$(on n2 waifuctl ip web-1 --wait)
-	owner=$(on n2 waifuctl show web-1 --output json | jq --raw-output .node)
-	step "the guest's web page, fetched from its node $owner: http://$address/"
-	await 60 "the guest" on "$owner" curl --silent --fail --max-time 2 "http://$address/"
-	on "$owner" curl --silent --fail "http://$address/"
+	step "a forward, and the guest's web page, fetched from the LAN: $page"
+	on n2 waifuctl net forward add web-1 8080:80
+	await 60 "the guest" hosts exec lan curl --silent --fail --max-time 2 "$page"
+	hosts exec lan curl --silent --fail "$page"
 	step "done"
 	next
 }

@@ -83,7 +83,7 @@ ceph() {
 
 suite stock_12 slow 20 'node/package/*.service' node/hypervisor/templates $libvirt/{apparmor,block_jobs}.rs \
 	tests/lab/{stock.sh,stock/{guest.s,run,steps.sh},debian/{from-disk,systemd-init},machine{,-image}.sh}
-stock_12() { tests/lab/stock.sh bookworm short access check; }
+stock_12() { tests/lab/stock.sh bookworm short access forwards check; }
 
 suite devices_12 slow 25 node/hypervisor/src/{devices,xml/host_devices.rs} node/net/src/vlans.rs node/hypervisor/templates/devices.xml tests/lab/devices
 devices_12() { tests/lab/stock.sh bookworm-devices; }
@@ -133,7 +133,7 @@ suite older_upgrades release 40
 older_upgrades() { tests/lab/upgrade.sh 415722a 2d2a137; }
 
 suite stock_13 release 20
-stock_13() { tests/lab/stock.sh trixie short failing_merge check; }
+stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }
 
 suite bench release 10
 bench() { tests/lab/bench.sh --smoke; }

@@ -89,11 +89,16 @@ follow n1 "6. Lose a node" 2
 follow n1 "6. Lose a node" 3
 printed "worth keeping"
 
-step "7. Clean up"
+step "7. Open it to the LAN"
+follow n1 "7. Open it to the LAN" 1
+block "7. Open it to the LAN" 2 | tee --append "$work/followed" | bash | tee "$work/printed"
+printed "worth keeping"
+
+step "8. Clean up"
 switch_on n2
 until_true 120 node_is n2 alive
 until_true 60 status n1 web-1-old stopped
-follow n1 "7. Clean up" 1
+follow n1 "8. Clean up" 1
 [ "$(on n2 'waifuctl list -o name')" = web-1 ] || die "web-1 is not the only VM"
 
 skipped=$(awk '/^```/ { inside = !inside; next } inside' "$page" | grep --invert-match --fixed-strings --line-regexp --file "$work/followed") &&

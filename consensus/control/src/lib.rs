@@ -9,6 +9,7 @@ pub mod alerts;
 pub mod error;
 pub mod failover;
 pub mod feature_level;
+pub mod forwards;
 pub mod moves;
 mod parts;
 pub mod placement;

@@ -2,6 +2,7 @@
 //! functions are pure, so that apply and a dry run give the same result.
 
 use crate::{
+    cloud_init::Datasource,
     hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus, Firmware},
     host::DEVICES_MAX,
     import::NEEDS_A_POOL,
@@ -239,6 +240,15 @@ pub fn check_text(field: &str, text: &str) -> Result<(), Reject> {
     Ok(())
 }
 
+/// The other datasources fetch their documents through the cluster's network.
+pub fn check_cluster_card(spec: &VmSpec) -> Result<(), Reject> {
+    match spec.cloud_init.datasource {
+        Datasource::NoCloud => Ok(()),
+        _ if spec.hardware.cluster_card => Ok(()),
+        other => bad("cluster_card", format!("the datasource {other} needs the cluster's card; no_cloud does not")),
+    }
+}
+
 /// Checks the rules for a VM's hardware that hold on every node and for every caller. The error names the field, the limit,
 /// and an acceptable value.
 pub fn check(spec: &VmSpec) -> Result<(), Reject> {
@@ -276,6 +286,7 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     }
     hardware.macs.flaw(hardware.bridges.len()).map_or(Ok(()), |why| bad("macs", why))?;
     hardware.vlans.excess(hardware.bridges.len()).map_or(Ok(()), |why| bad("vlans", why))?;
+    check_cluster_card(spec)?;
     if hardware.secure_boot && hardware.firmware != Firmware::Uefi {
         return bad("firmware", "Secure Boot needs uefi; for a BIOS, switch secure_boot off too");
     }

@@ -11,6 +11,7 @@ use crate::{
     cloud_init::{CloudDefaults, CloudInit, UserData},
     digest::{Blake3, Fingerprint},
     event::EventKind,
+    forward::ForwardCommand,
     host::HostCommand,
     ids::{ClusterId, Generation, NodeId, TokenId, VmId},
     labels::LabelPatch,
@@ -271,6 +272,7 @@ pub enum Command {
     Backup(BackupCommand),
     Migration(MigrationCommand),
     Host(HostCommand),
+    Forward(ForwardCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -70,6 +70,10 @@ crate::vm_struct! {
             /// each is a socket.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub one_socket: bool,
+            /// Whether its cloud-init documents bring up its cards on bridges. True for VMs created from a disk image since
+            /// feature level 4; older ones keep their documents.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub lan_dhcp: bool,
         }
     }
 }
@@ -80,7 +84,7 @@ impl Default for Hardware {
             Self {
                 memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false,
                 disk_pools: BTreeMap::new(), installed: false, imported: None, inherited: Inherited::default(),
-                drivers_cd: None, one_socket: false,
+                drivers_cd: None, one_socket: false, lan_dhcp: false,
             } default hardware
         }
     }
@@ -90,6 +94,11 @@ impl Hardware {
     /// The bridge and the VLANs of each card.
     pub fn cards(&self) -> impl Iterator<Item = (&BridgeName, Option<Vlans>)> {
         self.bridges.iter().enumerate().map(|(card, bridge)| (bridge, self.vlans.of(card)))
+    }
+
+    /// The MAC address of the card on the bridge with this number, if the VM's own is `mac`.
+    pub fn card_mac(&self, mac: Mac, number: u8) -> Mac {
+        self.macs.of(number.into()).unwrap_or(bridge_mac(mac.last_octets(), number))
     }
 
     /// The images in its CD drives.

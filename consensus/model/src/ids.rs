@@ -96,6 +96,10 @@ id!(
     SnapshotId(u64), "a snapshot id (16 hex digits)", |t| parse_hex16(t).map(SnapshotId), |n, f| write!(f, "{n:016x}")
 );
 id!(
+    /// A forward. The id follows from all its parts.
+    ForwardId(u64), "a forward id (16 hex digits)", |t| parse_hex16(t).map(ForwardId), |n, f| write!(f, "{n:016x}")
+);
+id!(
     /// A VM. The id is also the name and the UUID of its libvirt domain. Its text always begins with `ec2`, because
     /// cloud-init detects EC2 by such a system UUID.
     VmId(Uuid), "a VM id (a UUID that begins with ec2)", VmId::from_text, |u, f| write!(f, "{u}")
@@ -104,6 +108,12 @@ id!(
     /// A cluster. Nodes of different clusters never communicate.
     ClusterId(Uuid), "a cluster id (a UUID)", |t| Uuid::parse_str(t).ok().map(ClusterId), |u, f| write!(f, "{u}")
 );
+
+impl ForwardId {
+    pub const fn from_random(random: u64) -> Self {
+        Self(positive(random))
+    }
+}
 
 impl NodeId {
     /// The id for a stored number; none if the number is not a valid id.

@@ -3,12 +3,13 @@
 
 use crate::{
     change,
+    forward::ForwardTarget,
     ids::{NodeId, VmId},
     level, network,
     placement::Reserved,
     state::ClusterState,
     template::ImageFormat,
-    vm::{ImageRef, Mac},
+    vm::{ImageRef, Mac, Phase},
 };
 use std::collections::BTreeMap;
 
@@ -46,6 +47,8 @@ pub enum Violation {
     SmallDisk { vm: VmId },
     #[error("peer {peer} has the address {ip}, which is not one for peers")]
     StrayPeer { peer: String, ip: String },
+    #[error("the forward {opening} {why}")]
+    BadForward { opening: String, why: &'static str },
     #[error("VM {vm} has generation or life zero")]
     NoGeneration { vm: VmId },
     #[error("node {node} promises {promised} of {resource}, it has {has}")]
@@ -61,6 +64,7 @@ pub fn check(state: &ClusterState) -> Vec<Violation> {
     uniqueness(state, &mut found);
     subnets(state, &mut found);
     vms(state, &mut found);
+    forwards(state, &mut found);
     times(state, &mut found);
     found
 }
@@ -154,6 +158,20 @@ fn uniqueness(state: &ClusterState, found: &mut Vec<Violation>) {
     for token in state.api_tokens.values() {
         hold("token id", token.id.to_string(), "an API token".to_owned());
         hold("token hash", token.hash.to_string(), format!("API token {}", token.id));
+    }
+}
+
+fn forwards(state: &ClusterState, found: &mut Vec<Violation>) {
+    for (at, forward) in state.forwards.iter().enumerate() {
+        let mut wrong = |why| found.push(Violation::BadForward { opening: forward.opening(), why });
+        if state.forwards[..at].iter().any(|other| other.overlaps(forward)) {
+            wrong("overlaps another");
+        }
+        if let ForwardTarget::Vm(vm) = forward.target
+            && state.vms.get(&vm).is_none_or(|vm| vm.phase != Phase::Live)
+        {
+            wrong("leads to a deleted VM");
+        }
     }
 }
 

@@ -50,6 +50,7 @@ impl Command {
             Self::Storage(command) => of_storage_command(command),
             Self::Backup(command) => of_backup_command(command),
             Self::Migration(_) | Self::Host(_) => THIRD,
+            Self::Forward(_) => FOURTH,
             Self::DeleteDisk { .. }
             | Self::AddHttpsCa(_)
             | Self::RetireHttpsCa
@@ -93,6 +94,7 @@ fn of_new_vm(create: &CreateVm) -> u32 {
         of_spec(&create.spec),
         highest(create.past.as_ref().map(of_past)),
         needs(THIRD, create.beside_at_most.is_some() || create.address.is_some()),
+        needs(FOURTH, !create.forwards.is_empty()),
     ])
 }
 
@@ -101,11 +103,14 @@ fn of_spec(spec: &VmSpec) -> u32 {
         settings::level_of(spec),
         needs(SECOND, spec.image.is_none() || spec.hardware.neutral_uuid),
         needs(THIRD, spec.hardware.inherited.user.is_some()),
+        needs(FOURTH, spec.hardware.lan_dhcp),
     ])
 }
 
 fn of_past(past: &PreservedState) -> u32 {
-    SECOND.max(needs(THIRD, past.history.deletion.is_some() || past.epoch.is_some()))
+    let deletion = past.history.deletion.as_ref();
+    let has_forwards = deletion.is_some_and(|deletion| !deletion.forwards.is_empty());
+    SECOND.max(needs(THIRD, deletion.is_some() || past.epoch.is_some())).max(needs(FOURTH, has_forwards))
 }
 
 const fn of_console(console: Console) -> u32 {
@@ -116,7 +121,8 @@ const fn of_console(console: Console) -> u32 {
 }
 
 fn of_limits(limits: &TokenLimits) -> u32 {
-    SECOND.max(needs(THIRD, !limits.vlans.is_empty() || !limits.devices.is_empty()))
+    let third = needs(THIRD, !limits.vlans.is_empty() || !limits.devices.is_empty());
+    SECOND.max(third).max(needs(FOURTH, !limits.forwards.is_empty()))
 }
 
 fn of_template_version(version: &TemplateVersion) -> u32 {

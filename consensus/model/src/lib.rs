@@ -30,6 +30,7 @@ pub mod command;
 pub mod digest;
 pub mod event;
 pub mod failover;
+pub mod forward;
 pub mod hardware;
 pub mod host;
 pub mod ids;

@@ -1,7 +1,8 @@
-//! The limits of a token with a scope: the bridges, VLANs and devices that its holder may give to VMs, and a quota for all VMs in the
-//! scope. Pure.
+//! The limits of a token with a scope: the bridges, VLANs, devices and forwards that its holder may give to VMs, and a quota for all
+//! VMs in the scope. Pure.
 
 use crate::{
+    forward::Grant,
     hardware::{Hardware, VlanSet, Vlans},
     name::{BridgeName, DeviceName},
     size::ByteSize,
@@ -28,6 +29,9 @@ pub struct TokenLimits {
     /// The devices that the holder may give to VMs.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub devices: BTreeSet<DeviceName>,
+    /// The ports and floating addresses that the holder may forward. Since feature level 4.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub forwards: BTreeSet<Grant>,
 }
 
 impl TokenLimits {

@@ -3,7 +3,7 @@
 
 use crate::{
     digest::Blake3,
-    ids::{Generation, NodeId, TokenId, VmId},
+    ids::{ForwardId, Generation, NodeId, TokenId, VmId},
     labels::LabelError,
     limits::Excess,
     name::{BridgeName, NodeName, PeerName, TemplateName, VmName},
@@ -159,6 +159,18 @@ pub enum Reject {
     /// The move that the command names has ended, or is in another phase.
     #[error("the move of VM {0} has gone on meanwhile")]
     MigrationChanged(VmId),
+    /// Since feature level 4, as the next two.
+    #[error("{opening} is forwarded already")]
+    ForwardTaken {
+        opening: String,
+        /// Whether the new forward has exactly this opening, and so could replace the present one.
+        is_replaceable: bool,
+    },
+    #[error("there is no forward {0}")]
+    NoSuchForward(ForwardId),
+    /// The text says what the token lacks.
+    #[error("{0}")]
+    ForwardNotAllowed(String),
 }
 
 impl From<LabelError> for Reject {

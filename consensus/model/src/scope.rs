@@ -79,6 +79,7 @@ impl Command {
             | Self::Session(_)
             | Self::Backup(_)
             | Self::Host(_)
+            | Self::Forward(_)
             | Self::SetNodeLabels { .. }
             | Self::SetCloudDefaults(_)
             | Self::AddNetPeer { .. }

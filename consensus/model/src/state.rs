@@ -4,6 +4,7 @@ use crate::{
     ca::CertificateAuthority,
     cloud_init::CloudDefaults,
     digest::Blake3,
+    forward::Forward,
     ids::{ClusterId, NodeId, TokenId, VmId},
     mesh::NetPeer,
     name::{PeerName, TemplateName},
@@ -38,6 +39,7 @@ pub struct ClusterState {
     pub cloud_defaults: CloudDefaults,
     /// All machines outside the cluster that may reach the guests.
     pub net_peers: BTreeMap<PeerName, NetPeer>,
+    pub forwards: Vec<Forward>,
     /// All join tokens that are not revoked.
     pub join_tokens: BTreeMap<TokenId, JoinToken>,
     /// All API tokens that are not revoked.

@@ -3,6 +3,7 @@
 
 use crate::{
     command::Command,
+    forward::ForwardCommand,
     host::HostCommand,
     storage::{StorageCommand, StorageEvent},
     template::TemplateCommand,
@@ -62,6 +63,8 @@ impl Command {
             Self::Host(HostCommand::Report(..)) => "report_host",
             Self::Host(HostCommand::AddDevice(..)) => "add_device",
             Self::Host(HostCommand::RemoveDevice(..)) => "remove_device",
+            Self::Forward(ForwardCommand::Add { .. }) => "add_forward",
+            Self::Forward(ForwardCommand::Delete(_)) => "delete_forward",
             Self::Storage(StorageCommand::Import(_)) => "import_vm",
             Self::Storage(StorageCommand::Release { .. }) => "release_vm",
             Self::Storage(StorageCommand::DeleteWithUserDisks { .. }) => "delete_vm",

@@ -1,7 +1,7 @@
 //! A VM in the replicated state: its desired state. The observed state travels by gossip and is never stored here.
 
 use crate::{
-    cloud_init::{self, CloudInit},
+    cloud_init::{self, CloudInit, Datasource},
     digest::Blake3,
     hardware::Hardware,
     ids::{Generation, NodeId, VmId},
@@ -77,6 +77,12 @@ impl Vm {
     /// The id that its instance-ids are made from, and that its backups belong to. A restored VM inherits it.
     pub fn guest_id(&self) -> VmId {
         self.history.identity.map_or(self.id, |identity| identity.id)
+    }
+
+    /// The MAC addresses of its cards on bridges, in their order.
+    pub fn bridge_macs(&self) -> Vec<Mac> {
+        let hardware = &self.spec.hardware;
+        (0..).take(hardware.bridges.len()).map(|number| hardware.card_mac(self.mac, number)).collect()
     }
 
     pub fn last_name(&self) -> &VmName {
@@ -157,6 +163,22 @@ impl VmSpec {
             disk: self.allocated_in(&PoolName::default()),
             replica: None,
         }
+    }
+
+    /// Whether waifud writes its network-config, because it has other cards than the cluster's alone.
+    pub fn generates_network_config(&self) -> bool {
+        let Hardware { lan_dhcp, cluster_card, bridges, .. } = &self.hardware;
+        // Without the cluster's card, the disk with the network-config is also the only way for the other documents.
+        let is_needed = match cluster_card {
+            true => *lan_dhcp && !bridges.is_empty(),
+            false => *lan_dhcp || self.cloud_init != CloudInit::default(),
+        };
+        is_needed && self.cloud_init.datasource == Datasource::NoCloud && self.cloud_init.network_config.is_none()
+    }
+
+    /// Whether its guest reads the cloud-init documents from a disk, because one of them is needed before there is a network.
+    pub fn has_seed_disk(&self) -> bool {
+        self.cloud_init.network_config.is_some() || self.generates_network_config()
     }
 
     /// The memory that is allocated to it. The guest boots with this much and can use all of it until its balloon
@@ -345,6 +367,7 @@ pub(crate) mod samples {
             desired: Desired::Running,
             past: None,
             beside_at_most: None,
+            forwards: Vec::new(),
             address: None,
         };
         create.record(Ipv4Addr::new(10, 77, 1, 2), Timestamp(0))

@@ -1,10 +1,10 @@
 //! Dry runs: whether the state allows a command now, without committing it. They call the rules that apply calls, and
-//! leave out the caller's permissions. A dry run must not write, and must not check anything itself.
+//! leave out the caller's role unless the rule checks it. A dry run must not write, and must not check anything itself.
 
 use super::{
     differences::diff,
     read::ReadError,
-    rules::{self, RuleError, vms::Edit},
+    rules::{self, RuleError, permissions::Permissions, vms::Edit},
     view::View,
 };
 use waifud_model::{
@@ -13,6 +13,7 @@ use waifud_model::{
     command::{Actor, CreateVm, SetCloudInit},
     digest::Blake3,
     event::Change,
+    forward::Forward,
     ids::{Generation, NodeId, VmId},
     migration::Migration,
     name::TemplateName,
@@ -42,6 +43,24 @@ impl View<'_> {
     /// Whether a VM could be given back to libvirt now.
     pub fn try_release(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::imports::may_release(*self, id, expect).map(drop))
+    }
+
+    /// Whether the caller could add a forward. `new_vm` is its target, if that is not recorded yet.
+    pub fn try_forward(
+        &self,
+        caller: &Actor,
+        forward: &Forward,
+        replace: bool,
+        new_vm: Option<&Vm>,
+    ) -> Result<Result<(), Reject>, ReadError> {
+        let caller = Permissions::of(*self, caller, self.log_time()?);
+        answer(caller.and_then(|caller| rules::forwards::may_add(*self, &caller, forward, replace, new_vm)).map(drop))
+    }
+
+    /// Whether the caller's token may use the ports or the address of a forward.
+    pub fn try_grant(&self, caller: &Actor, forward: &Forward) -> Result<Result<(), Reject>, ReadError> {
+        let caller = Permissions::of(*self, caller, self.log_time()?);
+        answer(caller.and_then(|caller| Ok(rules::forwards::is_granted(&caller, forward)?)))
     }
 
     /// Whether the limits of the caller's token would allow the VM `id` to change from `before` to `after`. A new VM

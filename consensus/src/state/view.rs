@@ -12,7 +12,7 @@ use super::{
     events::{self, EventQuery, SubjectKey},
     read::ReadError,
     requests,
-    rows::{Cells, cloud_defaults, cluster, https_ca, net_peer, node, token, vm},
+    rows::{Cells, cloud_defaults, cluster, https_ca, named, net_peer, node, token, vm},
 };
 use ipnet::Ipv4Net;
 use rusqlite::{Connection, Params, Row};
@@ -26,6 +26,7 @@ use waifud_model::{
     command::{Actor, Reply, RequestKey},
     digest::Blake3,
     event::{Event, EventPosition, SubjectKind},
+    forward::Forward,
     ids::{Generation, NodeId, TokenId, VmId},
     level,
     mesh::NetPeer,
@@ -118,6 +119,13 @@ impl<'a> View<'a> {
     pub fn net_peer(&self, name: &PeerName) -> Result<Option<NetPeer>, ReadError> {
         let sql = format!("SELECT {} FROM net_peers WHERE name = ?1", net_peer::COLUMNS);
         self.one(&sql, [name.as_str()], net_peer::read)
+    }
+
+    /// All forwards, sorted by address and port.
+    pub fn forwards(&self) -> Result<Vec<Forward>, ReadError> {
+        let mut all: Vec<Forward> = named::all(*self)?;
+        all.sort_by_key(|forward| (forward.at, forward.ports));
+        Ok(all)
     }
 
     /// The cloud-init data that all guests get; empty until it is set.
@@ -303,6 +311,7 @@ impl<'a> View<'a> {
             schedules: self.schedules()?,
             cloud_defaults: self.cloud_defaults()?,
             net_peers: self.net_peers()?.into_iter().map(|peer| (peer.name.clone(), peer)).collect(),
+            forwards: self.forwards()?,
             join_tokens: self.join_tokens()?.into_iter().map(|token| (token.id, token)).collect(),
             api_tokens: self.api_tokens()?.into_iter().map(|token| (token.id, token)).collect(),
             log_time: self.log_time()?,

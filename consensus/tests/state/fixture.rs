@@ -196,6 +196,7 @@ pub(crate) fn vm_change() -> VmChange {
         disk_rate: None,
         disk_iops: None,
         net_rate: None,
+        cluster_card: None,
         vlans: None,
         devices: None,
         drivers_cd: Patch::Keep,
@@ -234,6 +235,7 @@ pub(crate) fn vm(n: u8, node: u8) -> CreateVm {
         desired: Desired::Running,
         past: None,
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
     }
 }

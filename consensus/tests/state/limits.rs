@@ -41,12 +41,7 @@ fn bench(quota: Quota, permitted: &[&str]) -> Bench {
     let offer = Command::UpdateNode { node, advertise: new_node(0).advertise, capacity, platform: None };
     bench.by(Actor::Node(node), offer).unwrap();
     let bridges = bridges(permitted).into_iter().collect();
-    bench.done(Command::CreateApiToken(Box::new(limited(TokenLimits {
-        bridges,
-        quota,
-        devices: Default::default(),
-        vlans: Default::default(),
-    }))));
+    bench.done(Command::CreateApiToken(Box::new(limited(TokenLimits { bridges, quota, ..TokenLimits::default() }))));
     bench
 }
 

@@ -13,6 +13,7 @@ mod cost;
 mod dry_run;
 mod failovers;
 mod fixture;
+mod forwards;
 mod golden;
 mod history;
 mod hosts;

@@ -383,6 +383,8 @@ fn digest_covers_every_table() {
     let off = waifud_model::alert::Alert::off(node_id(0), Default::default());
     let changes = waifud_model::backup::BackupCommand::ChangeAlerts(vec![waifud_model::alert::AlertChange::Open(off)]);
     bench.by(Actor::Node(node_id(0)), Command::Backup(changes)).unwrap();
+    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(4)).unwrap();
+    bench.done(crate::forwards::one_of_each().remove(1));
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

@@ -187,7 +187,17 @@ fn commands() -> impl Strategy<Value = Command> {
     let creates = (0..6_u8, 0..6_u8, 0..4_u8, specs(), wishes(), pasts(), addresses).prop_map(
         |(id, name, n, spec, desired, past, address)| {
             let (id, name, node) = (vm_id(id), vm_name(name), node_id(n));
-            Command::CreateVm(Box::new(CreateVm { id, name, node, spec, desired, past, beside_at_most: None, address }))
+            Command::CreateVm(Box::new(CreateVm {
+                id,
+                name,
+                node,
+                spec,
+                desired,
+                past,
+                beside_at_most: None,
+                forwards: Vec::new(),
+                address,
+            }))
         },
     );
     let templates = (0..2_u8, 0..3_u8, 0..5_u8).prop_map(|(t, v, origin)| {

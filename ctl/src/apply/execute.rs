@@ -14,7 +14,7 @@ use crate::{
     edit,
     exit::{self, Failure},
     output::{Cell, Column, Row, Style, Tone},
-    views::placement::reasons,
+    views::{address, placement::reasons},
     wait::{self, Goal},
 };
 use serde::Serialize;
@@ -22,6 +22,7 @@ use waifud_api::{
     client::IdempotencyKey,
     cloud_init::{CloudInit, CloudInitQuery},
     exit::Exit,
+    forward::{ForwardCreate, ForwardCreateQuery},
     node::NodeUpdate,
     problem::ProblemCode,
     vm::{StatedDefaults, Vm, VmCreate},
@@ -142,6 +143,7 @@ async fn take(context: &Context, action: Action) -> Result<Option<(Vm, Goal)>, F
             change(context, &wanted, *vm, &difference, cloud_init.as_deref()).await
         }
         Action::Label { node, fields, update } => label(context, &node, &fields, &update).await.map(|()| None),
+        Action::Forward { request, fields } => forward(context, &request, !fields.is_empty()).await.map(|()| None),
         Action::Delete { vm } => delete(context, *vm).await,
         Action::Unchanged | Action::Cannot { .. } => Ok(None),
     }
@@ -259,6 +261,14 @@ async fn label(context: &Context, node: &NodeName, fields: &[Field], update: &No
     Ok(())
 }
 
+async fn forward(context: &Context, request: &ForwardCreate, replace: bool) -> Result<(), Failure> {
+    let (query, key) = (ForwardCreateQuery { replace, dry_run: false }, IdempotencyKey::random());
+    let added = context.value(wait::accepted(context.client.add_forward(request, query, &key)).await?);
+    let addresses: Vec<_> = added.addresses.iter().map(|open| open.address.to_string()).collect();
+    context.progress.done(&format!("forward {} is open", added.opening), &addresses.join(" "));
+    Ok(())
+}
+
 fn names(fields: &[Field]) -> String {
     fields.iter().map(|field| field.field.as_str()).collect::<Vec<_>>().join(", ")
 }
@@ -283,7 +293,7 @@ async fn settle(context: &Context, vm: Vm, goal: Goal) -> Result<(), Failure> {
     match goal {
         Goal::Gone => phase.done(&format!("vm {} is deleted", vm.name), ""),
         Goal::Stopped => phase.done(&format!("vm {} is stopped", vm.name), ""),
-        Goal::Running => phase.done(&format!("vm {} is running", vm.name), &vm.ip.to_string()),
+        Goal::Running => phase.done(&format!("vm {} is running", vm.name), &address::of(&vm)),
         _ => {
             drop(phase);
             wait::list_pending(context, &vm);

@@ -1,4 +1,4 @@
-//! Describes VMs, templates and node labels as documents for `apply`. Applying them to the same cluster changes nothing. Pure.
+//! Describes VMs, templates, node labels and forwards as documents for `apply`. Applying them to the same cluster changes nothing. Pure.
 //!
 //! Default values are left out. So are node and address, so that the documents can be applied to another cluster.
 
@@ -6,6 +6,7 @@ use crate::exit::Failure;
 use serde::Serialize;
 use waifud_api::{
     document::{Document, NodeDocument, TemplateDocument, VmDocument},
+    forward::ForwardCreate,
     node::Node,
     template::Template,
 };
@@ -39,9 +40,22 @@ pub(crate) fn node(node: &Node) -> NodeDocument {
     NodeDocument { name: node.name.clone(), labels: Some(node.labels.clone()) }
 }
 
-pub(crate) fn yaml(documents: &[Document]) -> Result<String, Failure> {
+/// A document of any kind.
+#[derive(Debug, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub(crate) enum Exported<'a> {
+    Forward(&'a ForwardCreate),
+    #[serde(untagged)]
+    Other(&'a Document),
+}
+
+pub(crate) fn all<'a>(documents: &'a [Document], forwards: &'a [ForwardCreate]) -> Vec<Exported<'a>> {
+    documents.iter().map(Exported::Other).chain(forwards.iter().map(Exported::Forward)).collect()
+}
+
+pub(crate) fn yaml(documents: &[Document], forwards: &[ForwardCreate]) -> Result<String, Failure> {
     let mut text = String::new();
-    for document in documents {
+    for document in &all(documents, forwards) {
         if !text.is_empty() {
             text.push_str("---\n");
         }
@@ -63,10 +77,12 @@ struct Lists<'a> {
     node: Vec<&'a NodeDocument>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     vm: Vec<&'a VmDocument>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    forward: Vec<&'a ForwardCreate>,
 }
 
-pub(crate) fn toml(documents: &[Document]) -> Result<String, Failure> {
-    let mut lists = Lists::default();
+pub(crate) fn toml(documents: &[Document], forwards: &[ForwardCreate]) -> Result<String, Failure> {
+    let mut lists = Lists { forward: forwards.iter().collect(), ..Lists::default() };
     for document in documents {
         match document {
             Document::Vm(vm) => lists.vm.push(vm),

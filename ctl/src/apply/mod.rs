@@ -18,6 +18,7 @@
 pub(crate) mod compare;
 pub(crate) mod execute;
 pub(crate) mod export;
+mod forwards;
 pub(crate) mod plan;
 pub(crate) mod read;
 pub(crate) mod show;

@@ -1,5 +1,5 @@
 //! The plan of `apply`: one step for each object, in the order of execution. New template versions come first, then changes to
-//! nodes and VMs, new VMs, and deletions.
+//! nodes and VMs, new VMs, forwards, and deletions.
 
 use super::{
     compare::{Difference, Field},
@@ -8,6 +8,7 @@ use super::{
 use serde::Serialize;
 use waifud_api::{
     cloud_init::CloudInit,
+    forward::ForwardCreate,
     node::NodeUpdate,
     template::VersionUpdate,
     vm::{Placement, Vm, VmCreate},
@@ -81,6 +82,11 @@ pub(crate) enum Action {
         fields: Vec<Field>,
         update: NodeUpdate,
     },
+    /// Adds a forward. With `fields`, it replaces one that differs in them.
+    Forward {
+        request: ForwardCreate,
+        fields: Vec<Field>,
+    },
     Unchanged,
     /// Deletes a VM that has the label for pruning and is not in any file.
     Delete {
@@ -99,7 +105,9 @@ impl Action {
     pub(super) fn details(&self) -> (&[Field], &[String]) {
         match self {
             Self::Change { difference, .. } => (&difference.fields, &[]),
-            Self::Label { fields, .. } | Self::ChangeVersion { fields, .. } => (fields, &[]),
+            Self::Label { fields, .. } | Self::ChangeVersion { fields, .. } | Self::Forward { fields, .. } => {
+                (fields, &[])
+            }
             Self::Cannot { fields, why, .. } => (fields, why),
             _ => (&[], &[]),
         }
@@ -109,7 +117,8 @@ impl Action {
         match self {
             Self::AddVersion { .. } => "add_version",
             Self::Create { .. } => "create",
-            Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } => "change",
+            Self::Forward { fields, .. } if fields.is_empty() => "create",
+            Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } | Self::Forward { .. } => "change",
             Self::Unchanged => "unchanged",
             Self::Delete { .. } => "delete",
             Self::Cannot { .. } => "cannot",
@@ -121,7 +130,8 @@ impl Action {
         match self {
             Self::AddVersion { .. } => 0,
             Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } => 1,
-            Self::Create { .. } => 2,
+            Self::Forward { fields, .. } if !fields.is_empty() => 1,
+            Self::Create { .. } | Self::Forward { .. } => 2,
             Self::Delete { .. } => 3,
             Self::Unchanged => 4,
             Self::Cannot { .. } => 5,

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     image::{Image, Source},
     output::{Tone, printable},
-    views::placement::reasons,
+    views::{forward::requested_target, placement::reasons},
 };
 use std::{collections::BTreeMap, fmt::Write as _};
 use waifud_api::vm::VmCreate;
@@ -29,7 +29,10 @@ pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
 fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
     let (mark, tone) = match &step.action {
         Action::AddVersion { .. } | Action::Create { .. } => ("+", Tone::Good),
-        Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } => ("~", Tone::Warn),
+        Action::Forward { fields, .. } if fields.is_empty() => ("+", Tone::Good),
+        Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } | Action::Forward { .. } => {
+            ("~", Tone::Warn)
+        }
         Action::Delete { .. } => ("-", Tone::Bad),
         Action::Unchanged => ("=", Tone::Plain),
         Action::Cannot { .. } => ("!", Tone::Bad),
@@ -42,6 +45,7 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
             format!("{}{}", made_of(request), place.unwrap_or_default())
         }
         Action::Change { vm, .. } => format!("on {}", vm.node),
+        Action::Forward { request, .. } => format!("to {}", requested_target(request)),
         Action::Label { .. } => "labels".to_owned(),
         Action::Delete { vm } => format!("on {}, disk {}: not in any file", vm.node, vm.disk),
         Action::Unchanged => "unchanged".to_owned(),
@@ -106,7 +110,10 @@ fn counts(plan: &Plan) -> String {
         let words = match &step.action {
             Action::AddVersion { .. } => "template versions to add",
             Action::Create { .. } => "to create",
-            Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } => "to change",
+            Action::Forward { fields, .. } if fields.is_empty() => "to create",
+            Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } | Action::Forward { .. } => {
+                "to change"
+            }
             Action::Delete { .. } => "to delete",
             Action::Unchanged => "unchanged",
             Action::Cannot { .. } => "that cannot be done",

@@ -5,6 +5,7 @@
 
 use super::{
     compare::{self, Difference, Field},
+    forwards,
     plan::{Action, Object, Plan, Step},
     read::{Wanted, WantedNode, WantedTemplate, WantedVm},
 };
@@ -101,6 +102,11 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
             None => new(context, wanted, &coming).await?,
         });
     }
+    let gets_card = |step: &Step, name: &VmName| matches!(&step.action, Action::Change { vm, difference, .. } if vm.name == *name && difference.update.cluster_card.is_some());
+    let is_coming =
+        |name: &VmName| coming.vms.contains_key(name) || plan.steps.iter().any(|step| gets_card(step, name));
+    let of_forwards = forwards::steps(context, wanted.forwards, is_coming).await?;
+    plan.steps.extend(of_forwards);
     if !prune.is_empty() {
         let filter: Filter = prune.iter().cloned().map(Term::Label).collect();
         let labelled = context.value(context.client.vms(&filter).await?);
@@ -111,7 +117,7 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
     plan.sort();
     plan.steps.sort_by_key(|step| match &step.action {
         Action::Create { wanted, .. } | Action::Change { wanted, .. } => coming.turn(&wanted.document),
-        Action::Delete { .. } | Action::Unchanged | Action::Cannot { .. } => usize::MAX,
+        Action::Forward { .. } | Action::Delete { .. } | Action::Unchanged | Action::Cannot { .. } => usize::MAX,
         _ => 0,
     });
     Ok(plan)
@@ -313,7 +319,7 @@ fn refused(object: Object, wanted: &WantedVm, difference: Difference, error: Cli
 }
 
 /// A refusal in one line: the cause, the fields and nodes, the remedy.
-fn describe(problem: &Problem) -> String {
+pub(super) fn describe(problem: &Problem) -> String {
     let fields = field_errors(problem).map(|error| format!("{}: {}", error.field, error.message));
     let nodes = problem.nodes.iter().map(|node| format!("{} {}", node.node, node.reason));
     let more: Vec<_> = fields.chain(nodes).collect();

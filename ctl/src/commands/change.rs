@@ -19,7 +19,7 @@ use crate::{
     context::Context,
     exit::{self, Failure},
     typed::SizeChange,
-    views::change,
+    views::{address, change},
     wait::{self, Goal},
 };
 use std::collections::BTreeMap;
@@ -100,8 +100,8 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
     let sets_cards = args.no_bridge || !args.bridge.is_empty();
     let (bridges, vlans) = hardware_args::split(args.bridge);
     // Older clusters refuse these two fields, so they are sent only for a VM that has or gets them.
-    let has = match sets_cards || args.firmware.is_some() {
-        true => context.client.vm(&args.name).await?.value.hardware,
+    let (has, macs) = match sets_cards || args.firmware.is_some() {
+        true => context.client.vm(&args.name).await.map(|vm| (vm.value.hardware, vm.value.bridge_macs))?,
         false => Default::default(),
     };
     let update = VmUpdate {
@@ -127,7 +127,12 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         context.hint("warning: this switches Secure Boot, so BitLocker will ask for its recovery key");
     }
     let change = Change { update, expect: None, dry_run: args.dry_run };
-    make(context, &args.name, &change, "changing", ("is changed", "")).await
+    make(context, &args.name, &change, "changing", ("is changed", "")).await?;
+    // The change has succeeded, also if the VM cannot be read now.
+    if sets_cards && let Ok(vm) = context.client.vm(&args.name).await {
+        super::reach::explain_new_cards(context, &vm.value, &macs);
+    }
+    Ok(())
 }
 
 pub(crate) async fn label(context: &Context, args: LabelArgs) -> Result<(), Failure> {
@@ -320,7 +325,7 @@ async fn make(
 
 pub(crate) async fn rename(context: &Context, args: &RenameArgs) -> Result<(), Failure> {
     let vm = context.value(wait::accepted(context.client.rename_vm(&args.old, &args.new.get()?)).await?);
-    context.progress.done(&format!("{} is now {}", args.old, vm.name), &vm.ip.to_string());
+    context.progress.done(&format!("{} is now {}", args.old, vm.name), &address::of(&vm));
     Ok(())
 }
 
@@ -353,7 +358,7 @@ pub(crate) async fn reinit(context: &Context, args: &ReinitArgs) -> Result<(), F
     }
     let clock = context.progress.phase(&format!("recreating {name}"));
     let vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
-    clock.done(&format!("{name} is recreated"), &vm.ip.to_string());
+    clock.done(&format!("{name} is recreated"), &address::of(&vm));
     let snapshots = context.client.snapshots(name).await.map(|answer| answer.value).unwrap_or_default();
     if let Some(kept) = snapshots.last().filter(|snapshot| snapshot.expires_at.is_some()) {
         context.hint(&format!("to undo it within seven days:  waifuctl snapshot restore {name} {}", kept.name));

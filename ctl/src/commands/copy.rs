@@ -1,11 +1,11 @@
 //! `copy`: creates a VM with copies of another one's disks and settings.
 
-use super::shared_args::NewName;
+use super::{reach, shared_args::NewName};
 use crate::{
     complete,
     context::Context,
     exit::Failure,
-    views::vm::details,
+    views::{address, vm::details},
     wait::{self, Goal},
 };
 use waifud_api::snapshot::{CopyQuery, FromVmQuery};
@@ -44,6 +44,7 @@ pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }
     if !original.labels.is_empty() {
         context.hint(&format!("{new} gets the labels of {}, so schedules by label cover it too", from.vm));
     }
+    reach::warn_of_copy(context, &original, new.as_str()).await;
     if original.network_config.is_some() {
         context.hint(&format!("{new} gets no network-config, because that of {} may name its addresses", from.vm));
     }
@@ -57,6 +58,6 @@ pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }
     if context.wait {
         vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
     }
-    clock.done(&format!("{} is a copy of {}", vm.name, from.vm), &format!("{} on {}", vm.ip, vm.node));
+    clock.done(&format!("{} is a copy of {}", vm.name, from.vm), &format!("{} on {}", address::of(&vm), vm.node));
     if context.out.has_format() { context.out.one(&vm, |style| details(&vm, style)) } else { Ok(()) }
 }

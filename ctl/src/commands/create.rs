@@ -2,7 +2,7 @@
 
 pub(crate) use super::create_args::Args;
 
-use super::shared_args::list_warning;
+use super::{reach, shared_args::list_warning};
 use crate::{
     context::Context,
     documents::Sources,
@@ -10,7 +10,10 @@ use crate::{
     output::{Out, short_span},
     progress::Phase,
     shell::SshOptions,
-    views::placement::{preview, reasons},
+    views::{
+        address,
+        placement::{preview, reasons},
+    },
     wait::{self, Goal, TimeLimit, cloud_init_done, inside},
 };
 use std::{
@@ -23,7 +26,7 @@ use waifud_api::{
     problem::ProblemCode,
     vm::{Fetching, StatedDefaults, Vm, VmCreate},
 };
-use waifud_model::{hardware::BootDevice, name::VmName, observed::VmState, size::ByteSize, vm};
+use waifud_model::{cloud_init::Datasource, hardware::BootDevice, name::VmName, observed::VmState, size::ByteSize, vm};
 
 /// How long to wait for a guest to become reachable without `--timeout`: a stock image on emulated CPUs takes a minute or two.
 const GUEST: Duration = Duration::from_secs(180);
@@ -71,6 +74,9 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure
             if is_new || until.is_some() { ready(context, vm.clone(), until, &options).await } else { Ok(vm.clone()) };
         match end {
             Ok(vm) => {
+                if matches!(&requests[..], [one] if context.wait || !one.forwards.is_empty()) {
+                    reach::explain(context, &vm).await;
+                }
                 ends.push(Exit::Done);
                 vms.push(vm);
             }
@@ -210,8 +216,8 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
         context.hint(&format!("the installer is on its screen:  waifuctl vnc {}", vm.name));
         return Ok(vm);
     }
-    let vm = if until == Some(Goal::Running) {
-        steps.phase.step("running", &vm.ip.to_string());
+    let vm = if until == Some(Goal::Running) || !vm.hardware.cluster_card {
+        steps.phase.step("running", &address::of(&vm));
         vm
     } else {
         guest_ready(context, &mut steps.phase, vm, start, until).await?
@@ -228,6 +234,9 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
         _ => {}
     }
     drop(steps);
+    if !vm.hardware.bridges.is_empty() {
+        context.hint(&format!("its address in the LAN, once its guest has one:  waifuctl ip --lan {}", vm.name));
+    }
     context.hint(&format!("{} is ready:  {}", vm.name, access_command(&vm, until)));
     Ok(vm)
 }
@@ -236,7 +245,7 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
 /// or cloud-init; otherwise `console`.
 fn access_command(vm: &Vm, until: Option<Goal>) -> String {
     let has_access = vm.user_data.is_some() || !vm.ssh_keys.is_empty();
-    let by_ssh = has_access || matches!(until, Some(Goal::Ssh | Goal::CloudInit));
+    let by_ssh = vm.hardware.cluster_card && (has_access || matches!(until, Some(Goal::Ssh | Goal::CloudInit)));
     format!("waifuctl {} {}", if by_ssh { "ssh" } else { "console" }, vm.name)
 }
 
@@ -249,8 +258,10 @@ async fn guest_ready(
     start: Instant,
     until: Option<Goal>,
 ) -> Result<Vm, Failure> {
-    // A guest with a network-config reads its documents from a disk and sends no request.
-    let sends_request = vm.network_config.is_none() && (vm.user_data.is_some() || !vm.ssh_keys.is_empty());
+    // A guest with a network-config reads its documents from a disk and sends no request. One with a bridge gets ours.
+    let has_seed =
+        vm.network_config.is_some() || (vm.datasource == Datasource::NoCloud && !vm.hardware.bridges.is_empty());
+    let sends_request = !has_seed && (vm.user_data.is_some() || !vm.ssh_keys.is_empty());
     let waits_for_request = sends_request && matches!(until, None | Some(Goal::CloudInit));
     let name = vm.name.clone();
     let mut vm = vm;

@@ -18,6 +18,7 @@ use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate, vm_change
 use waifud_model::{
     cloud_init::CloudInit,
     failover::FailoverPolicy,
+    forward::Ports,
     hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
     labels::{Label, Labels},
     name::{DiskName, NameError, NodeName, PoolName, VmName},
@@ -36,6 +37,7 @@ const STATES: [(Goal, &str); 4] = [
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl create -t debian-12 -n web-1 -c 2 -m 4G --ssh-key ~/.ssh/id_ed25519.pub
+  waifuctl create -t debian-12 -n site -u nginx.yaml --forward 8080:80
   waifuctl create -t debian-12 -n web -u cloud-config.yaml --count 3
   waifuctl create -t debian-12 --ssh-key ~/.ssh/id_ed25519.pub --wait cloud-init --timeout 15m
   waifuctl create -t debian-12 -n gw -u - --network-config net.yaml --imds v2 < cloud-config.yaml
@@ -155,6 +157,9 @@ pub(crate) struct Args {
     /// MAC addresses of the cards on bridges, in their order; auto lets waifud assign one
     #[arg(long, value_name = "MAC,…", requires = "bridge")]
     macs: Option<CardMacs>,
+    /// Port of every host that leads to it: 8080:80, 443, 53/udp; may be given several times
+    #[arg(long, value_name = "PORTS", value_delimiter = ',')]
+    forward: Vec<Ports>,
     /// Create the VM, but do not start it
     #[arg(long)]
     no_start: bool,
@@ -206,6 +211,10 @@ impl Args {
         if self.address.is_some() && self.count > 1 {
             return Err(Failure::Usage("only one VM can have an address; leave out --count or --address".to_owned()));
         }
+        if !self.forward.is_empty() && self.count > 1 {
+            let how = "give them a --label such as app=web, and then: waifuctl net forward add app=web PORTS";
+            return Err(Failure::Usage(format!("several VMs share a port by their labels; {how}")));
+        }
         let labels: BTreeMap<_, _> = self.label.into_iter().map(|label| (label.key, label.value)).collect();
         let labels = Labels::try_from(labels).map_err(|e| Failure::Usage(e.to_string()))?;
         let disks: BTreeMap<_, _> = self.add_disk.into_iter().map(|NewDisk(name, size)| (name, size)).collect();
@@ -243,6 +252,7 @@ impl Args {
             pool: self.pool.unwrap_or_default(),
             macs: self.macs.unwrap_or_default(),
             bridges,
+            forwards: self.forward,
             vlans,
             drivers_cd: self
                 .drivers_cd
@@ -253,6 +263,9 @@ impl Args {
         };
         let given = VmUpdate::from(self.hardware);
         vm_setting_names! { (set_plain) { given, request } all }
+        if !request.cluster_card && self.wait.is_some_and(|goal| goal != Goal::Running) {
+            return Err(Failure::Usage("without the cluster's card, only --wait running is possible".to_owned()));
+        }
         let user_data = request.user_data.clone().map(|data| data.0);
         if is_unattended && (CloudInit { user_data, ..CloudInit::default() }).answer_file().is_none() {
             return Err(Failure::Usage("--unattend needs an answer file of Windows: XML with <unattend>".to_owned()));

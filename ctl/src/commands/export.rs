@@ -1,10 +1,18 @@
-//! `export`: prints VMs, templates and node labels as files for `apply`.
+//! `export`: prints VMs, templates, node labels and forwards as files for `apply`.
 
 use super::selection::{VmWord, with_labels};
 use crate::{apply::export, complete, context::Context, exit::Failure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::{collections::BTreeSet, str::FromStr};
-use waifud_api::{document::Document, exit::Exit, filter::Filter, node::Node, vm::Vm};
+use waifud_api::{
+    document::Document,
+    exit::Exit,
+    filter::Filter,
+    forward::{Forward, ForwardCreate},
+    node::Node,
+    problem::ProblemCode,
+    vm::Vm,
+};
 use waifud_model::{
     labels::Label,
     name::{NodeName, TemplateName},
@@ -29,7 +37,7 @@ pub(crate) struct Args {
     /// All VMs with this label; if given several times, a VM must have all of them
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<Label>,
-    /// All VMs, all templates that were downloaded from a URL, and all nodes that have labels
+    /// All VMs, all forwards, all templates that were downloaded from a URL, and all nodes that have labels
     #[arg(long)]
     all: bool,
     /// Include user-data and network-config, which may contain secrets; needs the role operator
@@ -63,6 +71,7 @@ impl FromStr for Named {
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     let vms = chosen(context, args).await?;
+    let forwards = forwards(context, args, &vms).await?;
     let templates = context.value(context.client.templates().await?);
     let mut documents = Vec::new();
     if args.all {
@@ -107,9 +116,9 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         context.hint(&format!("the cloud-init data of {guests} may contain secrets; to include it: --with-user-data"));
     }
     documents.extend(described.into_iter().map(|(document, _)| document));
-    let text = if args.toml { export::toml(&documents)? } else { export::yaml(&documents)? };
+    let text = if args.toml { export::toml(&documents, &forwards)? } else { export::yaml(&documents, &forwards)? };
     // With -o json or yaml it is a list of the same documents, which apply accepts too.
-    context.out.whole(&documents, |_| text)
+    context.out.whole(&export::all(&documents, &forwards), |_| text)
 }
 
 async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
@@ -136,6 +145,18 @@ async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
     let mut seen = BTreeSet::new();
     vms.retain(|vm| seen.insert(vm.id));
     Ok(vms)
+}
+
+/// The forwards that name these VMs, or with `--all` every one.
+async fn forwards(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<ForwardCreate>, Failure> {
+    let all = match context.client.forwards(None).await {
+        // An older node, whose cluster can have none.
+        Err(error) if error.problem().is_some_and(|problem| problem.code == ProblemCode::NoSuchEndpoint) => Vec::new(),
+        listed => context.value(listed?),
+    };
+    let names: BTreeSet<_> = vms.iter().map(|vm| &vm.name).collect();
+    let is_chosen = |forward: &&Forward| args.all || forward.vm.as_ref().is_some_and(|name| names.contains(name));
+    Ok(all.iter().filter(is_chosen).map(Forward::request).collect())
 }
 
 /// The named nodes, or with `--all` those that have labels.

@@ -26,6 +26,9 @@ pub(crate) struct HardwareArgs {
     /// Let the guest run VMs itself
     #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no, num_args = 0..=1, default_missing_value = "yes")]
     nested: Option<bool>,
+    /// With no, it has only its cards on bridges, as a router or an appliance may need [default: yes]
+    #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
+    cluster_card: Option<bool>,
     /// Memory of the video card, from 16M to 256M; a 4K screen needs 32M
     #[arg(long, value_name = "SIZE", group = "what", value_parser = limit)]
     video_memory: Option<OptionalSize>,
@@ -61,6 +64,7 @@ impl From<HardwareArgs> for VmUpdate {
             tpm,
             time_zone,
             nested,
+            cluster_card,
             video_memory,
             disk_rate,
             disk_iops,
@@ -74,6 +78,7 @@ impl From<HardwareArgs> for VmUpdate {
             tpm,
             time_zone,
             nested,
+            cluster_card,
             video_memory,
             disk_rate,
             disk_iops,

@@ -70,13 +70,15 @@ fn literal(text: impl ToString) -> Value {
 async fn variables(context: &Context, vm: &Vm, options: &SshOptions) -> Result<Value, Failure> {
     let mut target = shell::target(context, vm, options).await?;
     let user = target.user.take();
+    // Without an address, Ansible tries the VM's name.
+    let address = if vm.hardware.cluster_card { Some(vm.ip.into()) } else { vm.status.lan_addresses.first().copied() };
+    target.through.take_if(|_| !vm.hardware.cluster_card);
     let line = target.line(&[], &[]);
     // Ansible adds the program and the address, and splits the rest as a shell does.
     let words: Vec<_> =
         line[1..line.len() - 1].iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
     let labels: Map<_, _> = vm.labels.iter().map(|(key, value)| (key.to_string(), literal(value))).collect();
     let mut variables = json!({
-        "ansible_host": vm.ip,
         "ansible_ssh_common_args": literal(words.join(" ")),
         "waifud_id": vm.id,
         "waifud_lan_addresses": vm.status.lan_addresses,
@@ -85,6 +87,9 @@ async fn variables(context: &Context, vm: &Vm, options: &SshOptions) -> Result<V
         "waifud_description": literal(&vm.description),
         "waifud_labels": labels,
     });
+    if let Some(address) = address {
+        variables["ansible_host"] = json!(address);
+    }
     if let Some(user) = user {
         variables["ansible_user"] = literal(user);
     }

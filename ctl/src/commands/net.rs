@@ -1,6 +1,7 @@
-//! `net`: shows the cluster's network, and manages its peers: machines outside the cluster that reach the guests through
+//! `net`: shows the cluster's network, and manages its forwards and its peers: machines outside the cluster that reach the guests through
 //! WireGuard.
 
+use super::forward;
 use crate::{
     complete,
     context::Context,
@@ -36,6 +37,9 @@ pub(crate) enum Command {
         #[arg(long)]
         routes: bool,
     },
+    /// Manage forwards: ports and floating addresses at which the LAN reaches VMs
+    #[command(subcommand)]
+    Forward(forward::Command),
     /// Manage WireGuard peers: laptops, phones and routers that may reach the guests
     #[command(subcommand)]
     Peer(Peer),
@@ -116,6 +120,7 @@ struct Configured<'a> {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::List { routes } => list(context, routes).await,
+        Command::Forward(command) => forward::run(context, command).await,
         Command::Peer(Peer::Add(args)) => add(context, args).await,
         Command::Peer(Peer::Config(args)) => config(context, args).await,
         Command::Peer(Peer::List(select)) => {

@@ -6,6 +6,7 @@ use crate::{
     context::Context,
     exit::{self, Failure},
     output::parse_span,
+    views::address,
     wait::{self, Goal},
 };
 use std::time::{Duration, Instant};
@@ -198,6 +199,6 @@ async fn settle(context: &Context, vm: Vm, verb: Verb) -> Result<(), Failure> {
         }
     })
     .await?;
-    clock.done(&format!("{} {done}", vm.name), &vm.ip.to_string());
+    clock.done(&format!("{} {done}", vm.name), &address::of(&vm));
     Ok(())
 }

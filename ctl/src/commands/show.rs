@@ -52,6 +52,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         context.out.one(&vm, |style| details(&vm, style))?;
         if !context.out.has_format() {
             super::user_disks::show(context, &vm).await;
+            super::reach::explain(context, &vm).await;
         }
         return Ok(());
     }
@@ -81,6 +82,9 @@ fn gone(name: &VmName) -> Snapshot {
 pub(crate) async fn ip(context: &Context, args: &IpArgs) -> Result<(), Failure> {
     context.out.check::<Address<'_>>()?;
     let mut vm = context.value(context.client.vm(&args.name).await?);
+    if !args.lan {
+        crate::shell::needs_cluster_card(&vm)?;
+    }
     if args.wait {
         vm = wait::until_reachable(context, vm).await?;
     }

@@ -6,6 +6,7 @@ use crate::{complete, context::Context, exit::Failure, output::Select, time::par
 use std::{collections::BTreeMap, time::Duration};
 use waifud_api::token::LimitedTokenCreate;
 use waifud_model::{
+    forward::Grant,
     hardware::VlanSet,
     ids::TokenId,
     labels::{Label, Labels},
@@ -67,6 +68,9 @@ pub(crate) struct Limits {
     /// Device that the token can give to VMs; may be given several times [default: none]
     #[arg(long, value_name = "DEVICE", requires = "scope", value_delimiter = ',')]
     device: Vec<DeviceName>,
+    /// Port, range of ports or floating address that the token can forward; may be given several times [default: none]
+    #[arg(long, value_name = "PORTS|ADDRESS", requires = "scope", value_delimiter = ',')]
+    forward: Vec<Grant>,
     /// Maximum number of VMs in the scope, including those created by others [default: no limit]
     #[arg(long, value_name = "NUMBER", requires = "scope")]
     max_vms: Option<u64>,
@@ -101,7 +105,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 RoleArg::Admin => Role::Admin,
             };
             let valid_seconds = valid.map(|valid| valid.as_secs());
-            let Limits { bridge: cards, device: devices, max_vms, max_cpus, max_memory, max_disk } = limits;
+            let Limits { bridge: cards, device: devices, forward: forwards, max_vms, max_cpus, max_memory, max_disk } =
+                limits;
             let (mut bridges, mut vlans) = (Vec::new(), BTreeMap::<_, VlanSet>::new());
             for card in cards {
                 match card.vlans {
@@ -121,6 +126,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 bridges,
                 vlans,
                 devices,
+                forwards,
                 max_vms,
                 max_cpus,
                 max_memory,

@@ -3,6 +3,7 @@
 use crate::{
     context::Context,
     exit::{self, Failure},
+    views::address,
     wait::{self, Goal},
 };
 use waifud_api::exit::Exit;
@@ -52,6 +53,6 @@ async fn back(context: &Context, name: &VmName, to: Option<&VmName>) -> Result<(
     }
     let clock = context.progress.phase(&format!("restoring {name}"));
     let vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
-    clock.done(&format!("{name} is back, with its disks"), &format!("{} on {}", vm.ip, vm.node));
+    clock.done(&format!("{name} is back, with its disks"), &format!("{} on {}", address::of(&vm), vm.node));
     Ok(())
 }

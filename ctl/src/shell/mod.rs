@@ -104,8 +104,19 @@ pub(crate) fn become_ssh(line: Vec<String>) -> Failure {
     Failure::Io { what: "ssh", source: Command::new("ssh").args(words).exec() }
 }
 
+/// Fails if the VM cannot be reached at its address, because it has no card for it.
+pub(crate) fn needs_cluster_card(Vm { name, hardware, .. }: &Vm) -> Result<(), Failure> {
+    if hardware.cluster_card {
+        return Ok(());
+    }
+    let message = format!("this needs a card in the cluster's network, and {name} has none");
+    let hint = format!("waifuctl ip --lan {name}, waifuctl console {name}, or waifuctl set {name} --cluster-card yes");
+    Err(Failure::ended(waifud_api::exit::Exit::Failed, message, hint))
+}
+
 /// Decides how to connect to a VM. Prints a hint if it needs a jump host that the user did not choose.
 pub(crate) async fn find(context: &Context, vm: &Vm, options: &SshOptions) -> Result<SshTarget, Failure> {
+    needs_cluster_card(vm)?;
     let found = target(context, vm, options).await?;
     if let (Some(through), None) = (&found.through, &options.jump) {
         context.hint(&format!(

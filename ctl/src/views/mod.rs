@@ -11,6 +11,7 @@ pub(crate) mod disk;
 pub(crate) mod doctor;
 mod domain;
 pub(crate) mod event;
+pub(crate) mod forward;
 pub(crate) mod history;
 pub(crate) mod migration;
 pub(crate) mod net;

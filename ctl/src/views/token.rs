@@ -77,7 +77,7 @@ impl Row for ApiToken {
     }
 }
 
-/// What all VMs in the token's scope may have together, such as `cpus=8`, and the devices that they may be given.
+/// What all VMs in the token's scope may have together, such as `cpus=8`, and the devices and forwards that they may be given.
 fn limits(token: &ApiToken, style: &Style) -> impl Iterator<Item = String> {
     let limits = [
         ("vms", token.max_vms.map(|most| most.to_string())),
@@ -86,7 +86,8 @@ fn limits(token: &ApiToken, style: &Style) -> impl Iterator<Item = String> {
         ("disk", token.max_disk.map(|most| style.size(most))),
     ];
     let devices = token.devices.iter().map(|name| format!("device={name}"));
-    limits.into_iter().filter_map(|(name, most)| Some(format!("{name}={}", most?))).chain(devices)
+    let forwards = token.forwards.iter().map(|grant| format!("forward={grant}"));
+    limits.into_iter().filter_map(|(name, most)| Some(format!("{name}={}", most?))).chain(devices).chain(forwards)
 }
 
 /// A new token, with its secret, which is shown only once.

@@ -60,6 +60,9 @@ impl Row for Vm {
 
 /// Its address; on a terminal also the first one that it has on a bridge.
 fn addresses(vm: &Vm, style: &Style) -> String {
+    if style.human && !vm.hardware.cluster_card {
+        return super::address::of(vm);
+    }
     let lan = vm.status.lan_addresses.first().filter(|_| style.human);
     lan.map_or_else(|| vm.ip.to_string(), |lan| format!("{} {lan}", vm.ip))
 }
@@ -155,6 +158,7 @@ fn address(vm: &Vm) -> String {
     });
     let seen: Vec<_> = seen.collect();
     let seen = match seen.as_slice() {
+        _ if !vm.hardware.cluster_card => "unused, because it has no cluster card".to_owned(),
         [] if vm.status.unseen => "the guest does not answer".to_owned(),
         [] => "not seen yet".to_owned(),
         seen => format!("seen: {}", seen.join(", ")),
@@ -221,7 +225,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("card model", Some(vm.hardware.card_model).filter(|model| !model.is_virtio()))
         .with_some("boot order", Some(&vm.hardware.boot_order).filter(|order| !order.is_usual()))
         .with_each("bridges", &vm.hardware.bridges)
-        .with_some("bridge macs", Some(&vm.hardware.macs).filter(|macs| !macs.is_empty()))
+        .with_some("bridge macs", Some(bridge_macs(vm)).filter(|macs| !macs.is_empty()))
         .with_some("imported from", vm.hardware.imported_from.as_ref())
         .with("template", template(vm, style))
         .with_each("labels", labels)
@@ -237,6 +241,12 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with("created", ago(style.since(Some(vm.created_at))))
         .with("generation", vm.generation)
         .with("id", vm.id)
+}
+
+/// Older nodes report only the chosen ones.
+fn bridge_macs(vm: &Vm) -> String {
+    let all = Vec::from_iter(vm.bridge_macs.iter().map(ToString::to_string)).join(",");
+    if all.is_empty() { vm.hardware.macs.to_string() } else { all }
 }
 
 fn template(vm: &Vm, style: &Style) -> String {

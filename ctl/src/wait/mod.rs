@@ -118,6 +118,7 @@ pub(crate) async fn until_within(
 
 /// Waits until the guest is reachable, and shows the progress on a terminal.
 pub(crate) async fn until_reachable(context: &Context, vm: Vm) -> Result<Vm, Failure> {
+    crate::shell::needs_cluster_card(&vm)?;
     let phase = context.progress.phase(&format!("waiting for {}", vm.name));
     until(context, vm, Goal::Reachable, |vm| {
         let state = vm.status.state;

@@ -69,6 +69,10 @@ impl Kept {
                 self.templates.push(json!({ "name": name, "versions": [version] }));
                 version
             }
+            (&Method::GET, ["net", "forwards"]) => json!([]),
+            (&Method::POST, ["net", "forwards"]) => {
+                json!({ "id": "0".repeat(16), "opening": "8080", "addresses": [], "vms": [] })
+            }
             (&Method::GET, ["nodes"]) => json!(self.nodes.values().collect::<Vec<_>>()),
             (method, ["nodes", name]) => {
                 let Some(node) = self.nodes.get_mut(*name) else {

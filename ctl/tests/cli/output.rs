@@ -137,5 +137,9 @@ async fn consistency_option_is_sent_to_the_api() {
     fake.run(&["show", "web-1"]).await;
     fake.run(&["show", "web-1", "--consistency", "linearizable"]).await;
     let asked = |head: &http::request::Parts| format!("{} {:?}", head.uri, head.headers).contains("linearizable");
-    assert_eq!(fake.heads().iter().map(asked).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(
+        fake.heads().iter().map(asked).collect::<Vec<_>>(),
+        [false, false, true, true],
+        "the VM and its forwards"
+    );
 }

@@ -144,6 +144,8 @@ async fn create_shows_its_phases() {
         ✓ booted               10.77.2.14  TIME
         ✓ cloud-init started   the guest has fetched its data  TIME
         web-1 is ready:  waifuctl ssh web-1
+        this machine reaches 10.77.2.14, but other computers need a route; to open a port:  waifuc
+        tl net forward add web-1 8080:80
         ended with 0"#]]
     .assert_eq(&without_times(&text));
 }

@@ -54,6 +54,19 @@ pub struct Instance {
     /// The id that the instance-id is made from, if the VM was restored from the backup of another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest_id: Option<VmId>,
+    #[serde(default)]
+    pub cards: Cards,
+}
+
+/// How a guest's network cards are brought up. The default is a guest that configures its first card by DHCP.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Cards {
+    pub lacks_cluster_card: bool,
+    /// If waifud writes the network-config: the MAC addresses of the cards on bridges.
+    pub configured: Option<Vec<Mac>>,
+    /// The MAC addresses that cards on bridges have or may get, if a script is to bring those up.
+    pub possible: Vec<Mac>,
 }
 
 /// The instance-id. When it changes, cloud-init runs again.

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! Instance ─▶ Documents::render ─▶ nocloud("/user-data"), ec2("/latest/…"), openstack("/openstack/…")
-//!          └▶ seed::image       ─▶ a disk labelled `cidata`, for a VM that brings its own network-config
+//!          └▶ seed::image       ─▶ a disk labelled `cidata`, for a VM with a network-config
 //! ```
 //!
 //! This crate is pure: no I/O, no clock, no randomness; the same input gives the same bytes on every node. User-data
@@ -17,6 +17,7 @@
 pub mod documents;
 mod ec2;
 pub mod instance;
+mod lan;
 pub mod merge;
 mod nocloud;
 mod openstack;

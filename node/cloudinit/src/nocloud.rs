@@ -6,7 +6,7 @@
 //! `user-data`, and retries ten times, a second apart, if `vendor-data` (and since 24.3 `network-config`) is not
 //! found.
 
-use crate::{Document, Instance, documents::Paths};
+use crate::{Document, Instance, documents::Paths, lan};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -29,10 +29,12 @@ pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>, vendor_data:
         public_keys: &instance.cloud_init.ssh_keys,
     });
     let raw = |bytes: Option<&[u8]>| Document::raw(bytes.unwrap_or_default());
+    let generated = lan::network_config(instance);
+    let network_config = instance.cloud_init.network_config.as_ref().map(|own| own.as_bytes());
     Paths::from([
         ("meta-data".to_owned(), meta_data),
         ("user-data".to_owned(), raw(user_data)),
         ("vendor-data".to_owned(), Document::raw(vendor_data)),
-        ("network-config".to_owned(), raw(instance.cloud_init.network_config.as_ref().map(|d| d.as_bytes()))),
+        ("network-config".to_owned(), raw(network_config.or(generated.as_ref().map(String::as_bytes)))),
     ])
 }

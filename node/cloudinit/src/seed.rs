@@ -1,4 +1,4 @@
-//! The seed disk for a VM with its own network-config: an ISO 9660 image with NoCloud's documents as files, and the
+//! The seed disk for a VM with a network-config: an ISO 9660 image with NoCloud's documents as files, and the
 //! volume label `cidata`.
 //!
 //! The disk contains *all* documents, and its VM must not have a seed address in its SMBIOS serial. cloud-init

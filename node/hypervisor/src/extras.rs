@@ -16,6 +16,7 @@ pub struct Extras {
     pub time_zone: TimeZone,
     pub one_socket: bool,
     pub nested: bool,
+    pub lacks_cluster_card: bool,
     pub video_memory: OptionalSize,
     pub disk_limit: DiskLimit,
     /// Bytes per second, in each direction of each card; zero for no limit.

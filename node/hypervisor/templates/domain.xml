@@ -163,6 +163,7 @@
     {{ card|safe }}
     {%- endfor %}
     {%- endif %}
+    {%- if !spec.extras.lacks_cluster_card %}
     <interface type="network">
       <mac address="{{ spec.nic.mac }}"/>
       <source network="{{ spec.nic.network }}"/>
@@ -174,6 +175,7 @@
       {%- let rate = spec.extras.net_rate %}
       {%- include "bandwidth.xml" %}
     </interface>
+    {%- endif %}
     {%- if !bridges_first %}
     {%- for card in cards %}
     {{ card|safe }}

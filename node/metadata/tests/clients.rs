@@ -52,6 +52,7 @@ fn documents() -> Documents {
     let labels = [("app", "web"), ("example.com/role", "front end")];
     Documents::render(&Instance {
         guest_id: None,
+        cards: Default::default(),
         id: VmId::from_random([2; 16]),
         instance: 1,
         name: VmName::new("web-1").unwrap(),

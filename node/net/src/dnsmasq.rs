@@ -14,7 +14,7 @@ pub(super) fn options(layout: &NetworkLayout) -> Vec<String> {
     let asked = |zone: &str| format!("server=/{zone}/{}#{}", layout.names.ip(), layout.names.port());
     let fixed = [
         format!("dhcp-option=3,{}", layout.gateway()),
-        format!("dhcp-option=121,{}", layout.routes()),
+        format!("dhcp-option=121,{}", layout.routes(foreign_range(layout).is_none())),
         // The search domain for short names. libvirt sets option 15 for clients that do not support this one.
         format!("dhcp-option=119,{DOMAIN}"),
         "dhcp-ignore-names".to_owned(),
@@ -29,14 +29,16 @@ pub(super) fn options(layout: &NetworkLayout) -> Vec<String> {
         asked(DOMAIN),
     ];
     let zones = reverse_zones(layout.cluster);
-    fixed.into_iter().chain(zones.iter().map(|zone| asked(zone))).chain(foreign_range(layout)).collect()
+    let foreign =
+        foreign_range(layout).map(|range| [range, format!("dhcp-option=tag:foreign,121,{}", layout.routes(true))]);
+    fixed.into_iter().chain(zones.iter().map(|zone| asked(zone))).chain(foreign.into_iter().flatten()).collect()
 }
 
 /// The line that serves addresses of other subnets. Their guests get the mask of the whole cluster, so that this node's
 /// gateway is on their link. dnsmasq takes the first range that fits, and libvirt writes that of the node's subnet first.
 pub(super) fn foreign_range(layout: &NetworkLayout) -> Option<String> {
     let all = layout.cluster;
-    let line = format!("dhcp-range={},static,{},{}", all.network(), all.netmask(), all.broadcast());
+    let line = format!("dhcp-range=set:foreign,{},static,{},{}", all.network(), all.netmask(), all.broadcast());
     (all.prefix_len() < layout.subnet.prefix_len()).then_some(line)
 }
 

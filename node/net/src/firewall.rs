@@ -9,7 +9,7 @@
 //!   guest ──> closed networks     answers; else refused
 //!   guest ──> anywhere else       yes; under the host's address if the destination has no route back
 //!   anywhere ──> guest            answers; guests of other nodes and laptops, through the mesh; networks in
-//!                                 no_masquerade; the tailnet
+//!                                 no_masquerade; the tailnet; connections that the table of the forwards has marked
 //!   mesh ──> the host             DNS on the gateway, ICMP; else refused
 //!   mesh ──> anywhere else        the mesh; else refused: joining it gives no way into a node's own networks
 //!   guest ──> bridge of the host  anything but answers of a DHCP server and router advertisements
@@ -37,6 +37,7 @@
 
 use super::{
     NetworkError,
+    forwards::MARK,
     layout::{Access, MESH, METADATA, NetworkLayout},
     mesh::alias,
     routes::TAILSCALE,
@@ -100,7 +101,7 @@ table inet waifud {
 {%- endif %}
 	chain prerouting {
 		type filter hook prerouting priority dstnat - 5; policy accept;
-		iifname "{{ bridge }}" fib daddr type local jump guest_to_host
+		iifname "{{ bridge }}" fib daddr type local ct mark & {{ self::MARK }} == 0 jump guest_to_host
 	}
 {%- if let Some(laptops) = laptops %}
 	chain passed_on {
@@ -181,6 +182,7 @@ table inet waifud {
 	}
 	chain world_to_guest {
 		ct state established,related accept
+		ct mark & {{ self::MARK }} != 0 accept
 		iifname "{{ mesh }}" ip saddr { {{ cluster }}, {{ aliases }} } accept
 		goto from_outside
 	}
@@ -200,6 +202,7 @@ table inet waifud {
 	}
 	chain world_to_mesh {
 		ct state established,related accept
+		ct mark & {{ self::MARK }} != 0 accept
 		ip daddr {{ subnet }} goto from_outside
 		reject with icmpx admin-prohibited
 	}
@@ -376,4 +379,4 @@ pub(super) async fn nft(arguments: &[&str], input: &str) -> Result<String, Netwo
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -58,10 +58,12 @@ impl NetworkLayout {
 
     /// The classless static routes for DHCP (RFC 3442). Clients that use them ignore the router option, so the
     /// default route is included. The metadata address is included because some images assume that all of 169.254/16
-    /// is on the link.
-    pub fn routes(&self) -> String {
+    /// is on the link. The cluster's range is for guests whose default route leads into the LAN; those that have all of it
+    /// on their link must not get it, because some clients would replace the route to the gateway.
+    pub fn routes(&self, has_range_on_link: bool) -> String {
         let gateway = self.gateway();
-        format!("{METADATA}/32,{gateway},0.0.0.0/0,{gateway}")
+        let range = if has_range_on_link { String::new() } else { format!(",{},{gateway}", self.cluster.trunc()) };
+        format!("{METADATA}/32,{gateway},0.0.0.0/0,{gateway}{range}")
     }
 }
 

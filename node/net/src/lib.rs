@@ -31,6 +31,7 @@ mod docker;
 pub mod fake;
 mod filter;
 mod firewall;
+pub mod forwards;
 mod layout;
 mod leases;
 mod libvirt;
@@ -143,6 +144,12 @@ pub enum NetworkError {
         found.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Overlap { cidr: Ipv4Net, found: Vec<UsedNetwork> },
+    #[error("could not ask or announce addresses on {interface}; waifud needs CAP_NET_RAW and AF_PACKET for that")]
+    Arp { interface: String, source: io::Error },
+    #[error("could not read or change the addresses of this host")]
+    Addresses(#[source] rtnetlink::Error),
+    #[error("could not end the connections of forwards that have changed")]
+    Connections(#[source] io::Error),
     #[error("could not read the kernel's routes")]
     Routes { source: rtnetlink::Error },
     #[error("could not add the address {address} to {interface}")]

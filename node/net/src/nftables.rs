@@ -13,8 +13,8 @@ use std::io;
 
 /// `NFNL_SUBSYS_NFTABLES`, in the upper byte of a message's type.
 const NFTABLES: u16 = 10 << 8;
-const GET_RULE: u16 = 7;
-const GET_GENERATION: u16 = 16;
+const GET_RULE: u16 = NFTABLES | 7;
+const GET_GENERATION: u16 = NFTABLES | 16;
 /// The length of `struct nlmsghdr` and `struct nfgenmsg`.
 const HEADERS: usize = 20;
 /// The length of `struct nfgenmsg` alone.
@@ -49,6 +49,14 @@ pub(super) fn generation() -> io::Result<u32> {
 
 /// The rules of a table; empty if there is no such table.
 pub(super) fn rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
+    // A change of any table interrupts the reading, and libvirt makes many when a guest starts.
+    let is_interrupted =
+        |read: &io::Result<_>| read.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::Interrupted);
+    let whole = (0..10).map(|_| read_rules(family, table)).find(|read| !is_interrupted(read));
+    whole.unwrap_or_else(|| read_rules(family, table))
+}
+
+fn read_rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
     // The name with its terminating zero, padded to four bytes.
     let mut name = [table.as_bytes(), &[0]].concat();
     let length = u16::try_from(name.len().saturating_add(4)).map_err(io::Error::other)?;
@@ -74,7 +82,7 @@ fn jumps(expressions: &[u8]) -> Vec<String> {
     NlasIterator::new(expressions).flatten().filter_map(target).collect()
 }
 
-fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+pub(super) fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
     let found = NlasIterator::new(attributes).flatten().find(|attribute| attribute.kind() == kind)?;
     let length = usize::from(found.length());
     found.into_inner().get(NLA_HEADER_SIZE..length)
@@ -84,15 +92,21 @@ fn text(value: &[u8]) -> Option<String> {
     String::from_utf8(value.strip_suffix(&[0])?.to_vec()).ok()
 }
 
-/// Sends a request, and calls `each` with the attributes of every message of the answer.
-fn ask(message: u16, flags: u16, family: u8, attributes: &[u8], mut each: impl FnMut(&[u8])) -> io::Result<()> {
+/// Sends a request to a part of netfilter, and calls `each` with the attributes of every message of the answer.
+pub(super) fn ask(
+    message: u16,
+    flags: u16,
+    family: u8,
+    attributes: &[u8],
+    mut each: impl FnMut(&[u8]),
+) -> io::Result<()> {
     let mut socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     let length = u32::try_from(HEADERS.saturating_add(attributes.len())).map_err(io::Error::other)?;
     let mut request = Vec::new();
     request.extend(length.to_ne_bytes());
-    request.extend((NFTABLES | message).to_ne_bytes());
+    request.extend(message.to_ne_bytes());
     request.extend((NLM_F_REQUEST | flags).to_ne_bytes());
     // The sequence number and the port stay zero, because each socket sends only one request.
     request.extend([0; 8]);

@@ -18,7 +18,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_api::{ca::to_header, headers::CAS};
-use waifud_consensus::{Handle, ReadError};
+use waifud_consensus::{
+    Handle, ReadError,
+    state::{self, View},
+};
 use waifud_control::ports::{CaGenerator, GenerateCaError};
 use waifud_gossip::identity::Ca;
 use waifud_model::{ca::CertificateAuthority, ids::ClusterId};
@@ -57,14 +60,15 @@ fn generate(cluster: ClusterId) -> Result<CertificateAuthority, rcgen::Error> {
     Ok(CertificateAuthority { certificate, key: key.serialize_der() })
 }
 
-/// The CAs in the replicated state, kept up to date until `stop`.
-pub(crate) async fn follow(
+/// A part of the replicated state that certificates are made from, kept up to date until `stop`.
+pub(crate) async fn follow_setup<T: PartialEq + Send + Sync + 'static>(
     consensus: &Handle,
     tracker: &TaskTracker,
     stop: &CancellationToken,
-) -> Result<HttpsCas, ReadError> {
+    read: fn(&View<'_>) -> Result<T, state::ReadError>,
+) -> Result<watch::Receiver<Arc<T>>, ReadError> {
     let mut setup = consensus.setup();
-    let (sender, cas) = watch::channel(Arc::new(consensus.read(|view| view.https_cas()).await?));
+    let (sender, followed) = watch::channel(Arc::new(consensus.read(read).await?));
     let (consensus, stop) = (consensus.clone(), stop.clone());
     tracker.spawn(async move {
         loop {
@@ -75,7 +79,7 @@ pub(crate) async fn follow(
             if !matches!(stop.run_until_cancelled(next).await, Some(Ok(()))) {
                 return;
             }
-            match consensus.read(|view| view.https_cas()).await {
+            match consensus.read(read).await {
                 Ok(now) => {
                     sender.send_if_modified(|known| {
                         let changed = **known != now;
@@ -85,11 +89,13 @@ pub(crate) async fn follow(
                         changed
                     });
                 }
-                Err(error) => tracing::error!(%error, "the CAs for HTTPS could not be read; the last ones stay in use"),
+                Err(error) => {
+                    tracing::error!(%error, "could not read the settings of HTTPS; the last ones stay in use")
+                }
             }
         }
     });
-    Ok(cas)
+    Ok(followed)
 }
 
 /// Adds the CAs to every answer, unless the operator has configured a certificate, which these CAs did not sign.

@@ -9,12 +9,10 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket},
 };
 use waifud_gossip::PeerTable;
-use waifud_net::MESH;
+use waifud_net::forwards::is_inside;
 
 /// All hosts of a link (RFC 4291): the IPv6 equivalent of a broadcast address.
 const ALL_HOSTS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-/// Interfaces of guests and containers, which no node is behind.
-const INSIDE: [&str; 5] = ["virbr", "vnet", "docker", "veth", "tap"];
 /// Maximum number of ports to announce to. Peers mostly listen on the same one.
 const PORTS: usize = 4;
 
@@ -28,8 +26,7 @@ pub(crate) fn around(bridge: &str, table: &PeerTable) -> Vec<SocketAddr> {
                 let (name, flags) = (found.interface_name.as_str(), found.flags);
                 let away = InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_POINTOPOINT;
                 let leads_out = flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST);
-                let inside = name == bridge || name == MESH || INSIDE.iter().any(|prefix| name.starts_with(prefix));
-                leads_out && !flags.intersects(away) && !inside
+                leads_out && !flags.intersects(away) && !is_inside(name, bridge)
             })
             .filter_map(|found| {
                 let (address, mask) = (found.address?, found.netmask?);

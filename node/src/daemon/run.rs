@@ -31,6 +31,7 @@ use crate::{
     config::Config,
     doctor::{FilesProbe, NodeDoctor},
     facts::{self, Facts},
+    guests::forwards::Networks,
     host::{clock, layout::Layout, memory, systemd, threads::PeerThread, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
@@ -249,9 +250,15 @@ impl LocalNode {
         let bridge = config.network.bridge.clone();
         let around = move |table: &PeerTable| nearby::around(&bridge, table);
         tracker.spawn(addresses::maintain(self.peers.clone(), gossip.clone(), around, stop.clone()));
-        // Published before the version, so that nodes that know this node's version also know its level.
         let level = level::known(&layout.cluster())
             .map_err(|source| RunError::Read { path: layout.cluster().level(), source })?;
+        // Early, because other nodes would take this one's floating addresses if a restart left it without networks.
+        if self.hosting.is_some()
+            && let Err(error) = Networks::new(config, gossip.clone()).publish().await
+        {
+            tracing::warn!(error, "could not publish this host's networks");
+        }
+        // Published before the version, so that nodes that know this node's version also know its level.
         publish(gossip, LEVEL, level.to_string());
         publish(gossip, VERSION, BUILD.to_owned());
         publish(gossip, STARTED, clock::now().0.to_string());
@@ -309,9 +316,10 @@ impl LocalNode {
         let facts = if record.is_witness() { facts.of_witness() } else { facts };
         // Bind only now: clients could connect to a bound port, and would then wait for a service that is not ready.
         let listener = Https::bind(config.api.listen).await?;
-        let cas = https_ca::follow(consensus, tracker, stop).await?;
+        let cas = https_ca::follow_setup(consensus, tracker, stop, |view| view.https_cas()).await?;
         let tailscale = TailscaleCertificate::default();
-        let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe(), tailscale.clone())?;
+        let floating = https_ca::follow_setup(consensus, tracker, stop, https::floating_address).await?;
+        let tls = https::acceptor(config, cas.clone(), floating, &record, self.table.subscribe(), tailscale.clone())?;
         let announce =
             https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone(), periodic.clone());
         until_stop(Box::pin(announce));

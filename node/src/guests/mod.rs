@@ -1,4 +1,4 @@
-//! What guests get besides CPU, memory and disks: metadata, the mesh and names; their usage; their end with the host.
+//! What guests get besides CPU, memory and disks: metadata, the mesh, names and forwards; their usage; their end with the host.
 //!
 //! Metadata comes from the local state, with or without a quorum. Rendered documents are cached until the VM's record or the
 //! cluster's defaults change. A VM's owner also writes to Redis, if it is configured. Other nodes read it only when their state
@@ -12,6 +12,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod documents;
+pub(crate) mod forwards;
 pub(crate) mod host_registration;
 pub(crate) mod instance;
 pub(crate) mod lan;

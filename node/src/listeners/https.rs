@@ -1,5 +1,5 @@
 //! The TLS certificate for HTTPS: the operator's own, or one signed by the cluster's CA for HTTPS. The latter is created at each start, and
-//! again when it gets old, or when the CA or the node's address changes.
+//! again when it gets old, or when the CA, the node's address or the cluster's floating address changes.
 //!
 //! In: the configuration, and the CAs from the replicated state. Out: a [`TlsAcceptor`]. Clients that know the CA (`waifuctl login` pins it)
 //! can verify every node. Browsers show a warning once, unless the operator configures a certificate, or they use the node's name in
@@ -18,15 +18,17 @@ use rustls::{
 use std::{
     collections::BTreeSet,
     fmt,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use waifud_common::{causes::chain, mutex::lock};
+use waifud_consensus::state::{ReadError, View};
 use waifud_gossip::{PeerTableWatch, membership::Gossip};
-use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node};
+use waifud_model::{ca::CertificateAuthority, forward::ForwardTarget, ids::NodeId, node::Node};
 use waifud_net::{TAILSCALE_SOCKET, Tailscale};
 use waifud_tasks::{Next, Periodic};
 
@@ -50,10 +52,18 @@ pub enum HttpsError {
     NoCa,
 }
 
+/// The cluster's own floating address, which any node may hold.
+type FloatingAddress = watch::Receiver<Arc<Option<Ipv4Addr>>>;
+
+pub(crate) fn floating_address(view: &View<'_>) -> Result<Option<Ipv4Addr>, ReadError> {
+    Ok(view.forwards()?.iter().find(|forward| forward.target == ForwardTarget::Cluster).and_then(|forward| forward.at))
+}
+
 /// The TLS acceptor for `node`, whose current address is in `table`.
 pub(crate) fn acceptor(
     config: &Config,
     cas: HttpsCas,
+    floating: FloatingAddress,
     node: &Node,
     table: PeerTableWatch,
     tailscale: TailscaleCertificate,
@@ -64,7 +74,9 @@ pub(crate) fn acceptor(
         .with_no_client_auth();
     let mut server = match (&config.api.tls_cert, &config.api.tls_key) {
         (Some(cert), Some(key)) => builder.with_single_cert(read_chain(cert)?, read_key(key)?)?,
-        _ => builder.with_cert_resolver(Arc::new(Signed::new(provider, cas, node.clone(), table, tailscale)?)),
+        _ => {
+            builder.with_cert_resolver(Arc::new(Signed::new(provider, cas, floating, node.clone(), table, tailscale)?))
+        }
     };
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(server)))
@@ -116,6 +128,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, HttpsError> {
 struct Current {
     since: Instant,
     address: IpAddr,
+    floating: Option<Ipv4Addr>,
     ca: Vec<u8>,
     key: Arc<CertifiedKey>,
 }
@@ -124,6 +137,7 @@ struct Current {
 struct Signed {
     provider: Arc<CryptoProvider>,
     cas: HttpsCas,
+    floating: FloatingAddress,
     node: Node,
     table: PeerTableWatch,
     tailscale: TailscaleCertificate,
@@ -140,13 +154,14 @@ impl Signed {
     fn new(
         provider: Arc<CryptoProvider>,
         cas: HttpsCas,
+        floating: FloatingAddress,
         node: Node,
         table: PeerTableWatch,
         tailscale: TailscaleCertificate,
     ) -> Result<Self, HttpsError> {
         let ca = cas.borrow().first().cloned().ok_or(HttpsError::NoCa)?;
-        let current = Mutex::new(sign(&provider, ca, &node, node.advertise.ip())?);
-        Ok(Self { provider, cas, node, table, tailscale, current })
+        let current = Mutex::new(sign(&provider, ca, &node, node.advertise.ip(), None)?);
+        Ok(Self { provider, cas, floating, node, table, tailscale, current })
     }
 }
 
@@ -157,10 +172,12 @@ impl ResolvesServerCert for Signed {
         }
         let mut current = lock(&self.current);
         let address = self.table.borrow().get(&self.node.id).map_or(current.address, |this| this.addr.ip());
-        let is_due = current.since.elapsed() > RENEW_AFTER || address != current.address;
+        let floating = **self.floating.borrow();
+        let is_due =
+            current.since.elapsed() > RENEW_AFTER || address != current.address || floating != current.floating;
         let ca = self.cas.borrow().first().filter(|ca| is_due || ca.certificate != current.ca).cloned();
         if let Some(ca) = ca {
-            match sign(&self.provider, ca, &self.node, address) {
+            match sign(&self.provider, ca, &self.node, address, floating) {
                 Ok(new) => *current = new,
                 Err(error) => tracing::error!(%error, "could not renew the certificate for HTTPS"),
             }
@@ -174,6 +191,7 @@ fn sign(
     ca: CertificateAuthority,
     node: &Node,
     address: IpAddr,
+    floating: Option<Ipv4Addr>,
 ) -> Result<Current, HttpsError> {
     let root = CertificateDer::from(ca.certificate.clone());
     let issuer = Issuer::from_ca_cert_der(&root, KeyPair::try_from(ca.key.as_slice())?)?;
@@ -183,7 +201,7 @@ fn sign(
     params.distinguished_name.push(DnType::CommonName, node.name.to_string());
     // Includes the configured address, because the table may not contain it yet.
     let addresses = BTreeSet::from([node.advertise.ip(), address, IpAddr::from([127, 0, 0, 1])]);
-    params.subject_alt_names.extend(addresses.into_iter().map(SanType::IpAddress));
+    params.subject_alt_names.extend(addresses.into_iter().chain(floating.map(IpAddr::V4)).map(SanType::IpAddress));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let now = time::OffsetDateTime::now_utc();
     params.not_before = now - time::Duration::minutes(5);
@@ -192,5 +210,5 @@ fn sign(
     let private = PrivateKeyDer::Pkcs8(key.serialize_der().into());
     let certificates = vec![certificate.der().clone(), root];
     let key = Arc::new(CertifiedKey::from_der(certificates, private, provider)?);
-    Ok(Current { since: Instant::now(), address, ca: ca.certificate, key })
+    Ok(Current { since: Instant::now(), address, floating, ca: ca.certificate, key })
 }

@@ -124,6 +124,11 @@ impl Host {
         Ok(records.filter_map(|mut words| (words.nth(3)? == "A").then(|| words.next())?).map(str::to_owned).collect())
     }
 
+    /// Whether one of its interfaces has this address.
+    pub fn has_address(&self, address: &str) -> bool {
+        self.exec("ip", ["address", "show", "to", address]).is_ok_and(|found| !found.is_empty())
+    }
+
     /// Disconnects the host's network cable: its interface loses the carrier.
     pub fn link_down(&self) -> Result<()> {
         self.link("down")

@@ -8,6 +8,7 @@ mod apply;
 mod backups;
 mod browsers;
 mod catalog;
+mod cluster_address;
 mod creates;
 mod deleted;
 mod downloads;

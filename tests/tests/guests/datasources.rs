@@ -4,6 +4,7 @@
 //! A boot takes minutes on an emulated CPU, so two guests boot at a time, one on each of two nodes.
 
 mod backups;
+mod lan;
 mod moves;
 
 use super::{
@@ -145,9 +146,12 @@ struct Bench {
 
 impl Bench {
     async fn start(image: &Path) -> Result<Self> {
+        Self::on(Cluster::start(Lab::new(3)?, WITH_GUESTS).await?, image)
+    }
+
+    fn on(cluster: Cluster, image: &Path) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let key = SshKey::make(directory.path())?;
-        let cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
         ctl(
             &cluster,
             1,

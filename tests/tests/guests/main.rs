@@ -15,6 +15,7 @@ mod disks;
 mod doctor;
 mod foreign;
 mod foreign_changes;
+mod forwards;
 mod guest;
 mod hardware;
 mod import;

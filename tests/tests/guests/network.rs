@@ -61,7 +61,7 @@ fn fetch(address: &str) -> String {
 }
 
 /// Starts a web server that returns its host's name and logs the clients' addresses.
-fn start_web_server(host: &Host) -> Result<Process> {
+pub(crate) fn start_web_server(host: &Host) -> Result<Process> {
     std::fs::write(host.path("/var/lib/libvirt/who"), host.name())?;
     let server = host.spawn("busybox", ["httpd", "-f", "-v", "-p", "8000", "-h", "/var/lib/libvirt"])?;
     eventually("the web server", SOON, || {
@@ -115,8 +115,8 @@ fn other_nodes_are_not_reached(cluster: &Cluster, shell: &mut Shell) -> Result<(
 }
 
 /// What Docker does to the packet filter when it starts on a host that forwards nothing yet.
-const DOCKER: &str = "iptables -N DOCKER-USER; iptables -I FORWARD -j DOCKER-USER; iptables -A DOCKER-USER -j RETURN; \
-                      iptables -P FORWARD DROP";
+pub(crate) const DOCKER: &str = "iptables -N DOCKER-USER; iptables -I FORWARD -j DOCKER-USER; \
+    iptables -A DOCKER-USER -j RETURN; iptables -P FORWARD DROP";
 
 fn docker_does_not_cut_guests_off(cluster: &Cluster, guest: &Guest, shell: &mut Shell) -> Result<()> {
     let _server = start_web_server(cluster.host(STRANGER))?;

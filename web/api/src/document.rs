@@ -1,4 +1,4 @@
-//! The documents of `waifuctl apply` and `waifuctl export`: descriptions of VMs, templates and node labels.
+//! The documents of `waifuctl apply` and `waifuctl export`: descriptions of VMs, templates, node labels and forwards.
 //!
 //! This module has the typed fields of the documents and their JSON Schema. A field that a document omits is not
 //! managed by it: a new VM gets the default, and an existing VM keeps its value. A field that is present is the
@@ -38,8 +38,11 @@ pub enum Document {
     Node(NodeDocument),
 }
 
-/// The values of `kind`. They are also the names of the lists in a file that groups its documents by kind (`[[vm]]`).
+/// The values of `kind` that [`Document`] has. Released programs match all its variants, so it gets no new ones.
 pub const KINDS: [&str; 3] = ["vm", "template", "node"];
+/// All values of `kind`. They are also the names of the lists in a file that groups its documents by kind (`[[vm]]`). The
+/// document of a forward is a [`ForwardCreate`](crate::forward::ForwardCreate).
+pub const ALL_KINDS: [&str; 4] = [KINDS[0], KINDS[1], KINDS[2], "forward"];
 
 vm_struct! {
     /// A virtual machine. For a new VM, missing fields have their defaults. An existing VM keeps its values for them.

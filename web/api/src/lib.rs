@@ -25,6 +25,7 @@ pub mod domain;
 pub mod event;
 pub mod exit;
 pub mod filter;
+pub mod forward;
 pub mod headers;
 pub mod history;
 pub mod import;

@@ -194,6 +194,12 @@ pub const VM_ADOPT: &str = "/api/v1/vms/{name}/adopt";
 pub const CLUSTER_CLOUD_INIT: &str = "/api/v1/cluster/cloud-init";
 /// `GET` gives a [`Net`](crate::net::Net).
 pub const NET: &str = "/api/v1/net";
+/// `GET` lists [`Forward`](crate::forward::Forward)s; `POST` takes [`ForwardCreate`](crate::forward::ForwardCreate) and gives the forward.
+pub const NET_FORWARDS: &str = "/api/v1/net/forwards";
+/// `DELETE` (204).
+pub const NET_FORWARD: &str = "/api/v1/net/forwards/{id}";
+/// `GET` gives the answering host's [`ForwardObstacle`](crate::forward::ForwardObstacle).
+pub const NET_OBSTACLE: &str = "/api/v1/net/obstacle";
 /// `GET` lists [`NetPeer`](crate::net::NetPeer)s; `POST` takes [`NetPeerCreate`](crate::net::NetPeerCreate) and gives the peer.
 pub const NET_PEERS: &str = "/api/v1/net/peers";
 /// `GET` gives a [`NetPeer`](crate::net::NetPeer); `DELETE` (204).
@@ -292,6 +298,10 @@ pub fn node(template: &'static str, name: &NodeName) -> String {
 /// The path of one peer: `template` is [`NET_PEER`].
 pub fn net_peer(template: &'static str, name: &PeerName) -> String {
     filled(template, name)
+}
+
+pub fn net_forward(id: waifud_model::ids::ForwardId) -> String {
+    filled(NET_FORWARD, id)
 }
 
 pub fn task(id: TaskId) -> String {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
 use waifud_model::{
-    hardware::VlanSet, ids::TokenId, labels::Labels, name::BridgeName, name::DeviceName, size::ByteSize, token::Role,
+    forward::Grant, hardware::VlanSet, ids::TokenId, labels::Labels, name::BridgeName, name::DeviceName,
+    size::ByteSize, token::Role,
 };
 
 /// A join token to create, with which machines can join the cluster.
@@ -120,6 +121,11 @@ pub struct LimitedTokenCreate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub devices: Vec<DeviceName>,
+    /// The ports of the hosts and the floating addresses that the token can forward, such as `8000-8099` or
+    /// `192.168.1.50`. This needs feature level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub forwards: Vec<Grant>,
     /// How many VMs there may be in the scope, whoever created them. The token cannot exceed this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vms: Option<u64>,
@@ -147,6 +153,7 @@ impl From<ApiTokenCreate> for LimitedTokenCreate {
             bridges: Vec::new(),
             vlans: BTreeMap::new(),
             devices: Vec::new(),
+            forwards: Vec::new(),
             max_vms: None,
             max_cpus: None,
             max_memory: None,
@@ -202,6 +209,10 @@ pub struct ApiToken {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub devices: Vec<DeviceName>,
+    /// The ports and floating addresses that it can forward, if it has a scope.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub forwards: Vec<Grant>,
     /// How many VMs there may be in its scope. Absent if there is no limit, as in the fields below.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vms: Option<u64>,

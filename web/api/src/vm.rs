@@ -64,6 +64,10 @@ vm_struct! {
             /// Its MAC address.
             #[schema(value_type = String)]
             pub mac: Mac,
+            /// The MAC addresses of its cards on bridges, in the order of `bridges`.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            #[schema(value_type = Vec<String>)]
+            pub bridge_macs: Vec<Mac>,
             /// Labels, for filters and for the scopes of tokens.
             #[schema(value_type = std::collections::BTreeMap<String, String>)]
             pub labels: Labels,
@@ -259,6 +263,7 @@ pub(crate) mod tests {
             template: TemplateRef { name: TemplateName::new("debian-12").unwrap(), version: Blake3::of(b"") },
             ip,
             mac: Mac::of(ip),
+            bridge_macs: Vec::new(),
             labels: Labels::try_from(std::collections::BTreeMap::from([("env".to_owned(), "prod".to_owned())]))
                 .unwrap(),
             restart: RestartPolicy::OnFailure,
@@ -330,6 +335,7 @@ pub(crate) mod tests {
               "tpm": false,
               "nested": false,
               "disk_iops": 0,
+              "cluster_card": true,
               "ssh_keys": [
                 "ssh-ed25519 AAAA me"
               ],

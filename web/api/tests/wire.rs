@@ -274,6 +274,7 @@ fn token_json_is_stable() {
         max_disk: None,
         devices: Default::default(),
         vlans: Default::default(),
+        forwards: Vec::new(),
     };
     let made = ApiTokenCreated { token: "secret".to_owned(), info };
     assert!(!format!("{made:?}").contains("secret"));

@@ -64,6 +64,7 @@ pub(crate) async fn import(
         desired: if domain.running { Desired::Running } else { Desired::Stopped },
         past: None,
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
     };
     if query.dry_run {

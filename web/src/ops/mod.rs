@@ -16,6 +16,7 @@ pub(crate) mod disk_export;
 mod documents;
 pub(crate) mod domains;
 pub(crate) mod failover;
+pub(crate) mod forward;
 mod hardware;
 pub(crate) mod https_ca_change;
 mod import_firmware;

@@ -77,6 +77,7 @@ fn limits(request: &LimitedTokenCreate, feature_level: u32) -> Option<TokenLimit
         bridges: request.bridges.iter().cloned().collect(),
         vlans: request.vlans.clone(),
         devices: request.devices.iter().cloned().collect(),
+        forwards: request.forwards.iter().copied().collect(),
         quota: Quota {
             vms: request.max_vms,
             cpus: request.max_cpus,

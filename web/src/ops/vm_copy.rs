@@ -86,6 +86,7 @@ pub(crate) async fn to_vm(
             desired,
             past: None,
             beside_at_most: None,
+            forwards: Vec::new(),
             address: None,
         }
     };

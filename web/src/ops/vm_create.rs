@@ -9,7 +9,7 @@
 //! ```
 
 use super::{
-    documents,
+    documents, forward,
     hardware::{self, least_cpu},
     place,
     vm_change::{owner_name, within, within_limits},
@@ -58,6 +58,7 @@ const TRIES: usize = 6;
 
 pub(crate) async fn run(
     app: &App,
+    caller: &Caller,
     author: &Author,
     (request, stated): (VmCreate, StatedDefaults),
     unchecked: Unchecked,
@@ -77,7 +78,7 @@ pub(crate) async fn run(
                     return replayed(app, done, &observed, warnings).await;
                 }
             };
-        let warnings = [warnings.clone(), plan.warnings].concat();
+        let mut warnings = [warnings.clone(), plan.warnings].concat();
         if stated.machine.is_some() {
             plan.spec.hardware.machine = request.machine;
         }
@@ -87,6 +88,13 @@ pub(crate) async fn run(
         }
         let has_headroom = plan.spec.hardware.memory_max != request.memory_max;
         let mut command = create(app, turn.vm, &request, plan.spec, decision.node)?;
+        match forward::check_for_new(app, caller, &command).await {
+            Ok(more) => warnings.extend(more),
+            Err(failure) => {
+                let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
+                return replayed(app, done, &observed, warnings).await;
+            }
+        }
         if tries > 1 && request.node.is_none() && app.consensus.check_level(level::THIRD).is_ok() {
             command.beside_at_most = Some(turn.beside_at_most());
         }
@@ -128,6 +136,7 @@ pub(crate) async fn preview(
     let create = create(app, turn.vm, &request, plan.spec, decision.node)?;
     let (id, spec) = (create.id, create.spec.clone());
     let level = settings::level_of(&spec);
+    let of_forwards = forward::check_for_new(app, caller, &create).await?;
     propose::dry_run(&app.consensus, &caller.scope, level, move |view| view.try_create(&create)).await?;
     planned.create(decision.node, &spec, request.start);
     within_limits(app, caller, id, None, spec).await?;
@@ -135,7 +144,7 @@ pub(crate) async fn preview(
         placement: place::wire(&decision),
         template: TemplateRef { name: template, version },
         disk,
-        warnings: [warnings, plan.warnings].concat(),
+        warnings: [warnings, plan.warnings, of_forwards].concat(),
     })
 }
 
@@ -167,6 +176,7 @@ fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -
         desired: if request.start { Desired::Running } else { Desired::Stopped },
         past: None,
         beside_at_most: None,
+        forwards: request.forwards.clone(),
         address: request.address,
     })
 }
@@ -209,6 +219,9 @@ async fn decide(
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
         complete(&mut plan, request, chosen, &Platform::common(&nodes), level);
     }
+    // Windows needs no documents for that, and an installer would offer the disk with them as a target.
+    let hardware = &mut plan.spec.hardware;
+    hardware.lan_dhcp = level >= level::FOURTH && hardware.os.is_other() && version.format != ImageFormat::Iso;
     if request.memory_max.is_none() && has_memory_quota(app, actor).await? {
         plan.spec.hardware.memory_max = None;
     }
@@ -284,6 +297,7 @@ fn plan(
             cd: cd.map(image_of),
             drivers_cd: drivers.as_ref().map(image_of),
             one_socket: false,
+            lan_dhcp: false,
             bridges: request.bridges.clone(),
             neutral_uuid: false,
             disk_pools: request.disks.keys().map(|name| (name.clone(), request.pool.clone())).collect(),

@@ -94,6 +94,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         desired: if import.stopped { Desired::Stopped } else { Desired::Running },
         past: None,
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
     };
     let tried = create.clone();
@@ -141,6 +142,7 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
             inherited: Default::default(),
             drivers_cd: None,
             one_socket: false,
+            lan_dhcp: false,
         } copied hardware from import
     };
     if hardware.cpu_model.is_unspecified() {

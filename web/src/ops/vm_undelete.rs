@@ -78,13 +78,20 @@ pub(crate) async fn run(
     let lost: Vec<_> = had.difference(&create.spec.hardware.devices).map(ToString::to_string).collect();
     let warning = (!lost.is_empty())
         .then(|| format!("it comes back without the devices that are gone, replaced or in use: {}", lost.join(", ")));
+    let forwards = create.past.iter().flat_map(|past| &past.history.deletion).flat_map(|deletion| &deletion.forwards);
+    let mut forwards: Vec<_> = forwards.cloned().collect();
     let macs: Vec<_> = create.spec.hardware.macs.chosen().collect();
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
         Ok(committed) => {
             let done = expect(committed, vm_of)?;
             let moved = (done.value.ip != old_address)
                 .then(|| format!("it has a new address, because {old_address} is no longer free"));
-            let warning = warning.into_iter().chain(moved).reduce(|first, second| format!("{first}; {second}"));
+            let present = app.consensus.read(|view| view.forwards()).await?;
+            forwards.retain(|forward| !present.contains(forward));
+            let taken =
+                forwards.iter().map(|lost| format!("it is without the forward {lost}, which is no longer free"));
+            let warning =
+                warning.into_iter().chain(moved).chain(taken).reduce(|first, second| format!("{first}; {second}"));
             Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, &author.scope, done).await?)))
         }
         Err(Reject::VmNameTaken { name, .. }) => Err(ControlError::Conflict {

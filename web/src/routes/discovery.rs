@@ -14,7 +14,7 @@ use waifud_model::vm::{Desired, Phase};
 /// That of Prometheus' node exporter.
 const PORT: u16 = 9100;
 
-/// List the VMs that should run, for Prometheus' `http_sd_configs`. A token with a scope sees only the VMs in its scope.
+/// List the VMs that should run in the cluster's network, for Prometheus' `http_sd_configs`. A token with a scope sees only the VMs in its scope.
 #[utoipa::path(get, path = "/api/v1/prometheus/targets", tag = "health", operation_id = "list_scrape_targets",
     params(ScrapeTargetsQuery), responses((status = 200, body = Vec<ScrapeTargets>)))]
 pub(super) async fn targets(
@@ -25,7 +25,8 @@ pub(super) async fn targets(
 ) -> Result<Json<Vec<ScrapeTargets>>, Failure> {
     let (filter, all) = (filter_of(query.filter)?, PageQuery { limit: None, after: None });
     let vms = list.matching(&app.consensus, &app.observed(), &caller, &filter, &all).await?.items;
-    let wanted = vms.iter().filter(|vm| vm.phase == Phase::Live && vm.desired == Desired::Running);
+    let wanted =
+        vms.iter().filter(|vm| vm.phase == Phase::Live && vm.desired == Desired::Running && vm.hardware.cluster_card);
     Ok(Json(wanted.map(|vm| target(vm, query.port.unwrap_or(PORT))).collect()))
 }
 

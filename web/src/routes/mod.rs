@@ -18,6 +18,7 @@ mod disks;
 mod doctor;
 mod domains;
 mod events;
+mod forwards;
 mod health;
 mod if_match;
 mod imports;
@@ -102,6 +103,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(net::show))
         .routes(routes!(net::list_peers, net::add_peer))
         .routes(routes!(net::show_peer, net::remove_peer))
+        .routes(routes!(forwards::list, forwards::add))
+        .routes(routes!(forwards::delete))
+        .routes(routes!(forwards::obstacle))
         .routes(routes!(tokens::list, tokens::create))
         .routes(routes!(tokens::revoke))
         .routes(routes!(session::create_link))

@@ -77,7 +77,7 @@ pub(super) async fn create(
         let preview = vm_create::preview(&app, &caller, (body, stated), unchecked, &mut planned).await?;
         return Ok(with_planned(&planned, Json(preview).into_response()));
     }
-    let done = vm_create::run(&app, &caller.author(key), (body, stated), unchecked).await?;
+    let done = vm_create::run(&app, &caller, &caller.author(key), (body, stated), unchecked).await?;
     let vm = &done.value.vm;
     let (path, tag) = (paths::vm(paths::VM, &vm.name), conditional::of_vm(vm.id, vm.generation));
     Ok(tagged(tag, located(&path, changed(StatusCode::CREATED, done))))

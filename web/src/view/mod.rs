@@ -11,6 +11,7 @@ mod diverged;
 mod document_digests;
 mod event;
 mod find_vm;
+pub(crate) mod forward;
 mod gauges;
 mod history;
 mod list;

@@ -43,6 +43,7 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         bridges: limits.map(|limits| limits.bridges.iter().cloned().collect()),
         vlans: limits.map(|limits| limits.vlans.clone()).unwrap_or_default(),
         devices: limits.iter().flat_map(|limits| limits.devices.iter().cloned()).collect(),
+        forwards: limits.iter().flat_map(|limits| limits.forwards.iter().copied()).collect(),
         max_vms: quota.vms,
         max_cpus: quota.cpus,
         max_memory: quota.memory,

@@ -9,7 +9,8 @@ use waifud_model::token::Role;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Paths on which an operator may make changes; all other changes need an admin.
-const OPERATORS: [&str; 8] = [
+const OPERATORS: [&str; 9] = [
+    "/api/v1/net/forwards",
     "/api/v1/backups/",
     "/api/v1/backup-schedules",
     "/api/v1/snapshot-schedules",
@@ -65,7 +66,7 @@ async fn roles_limit_every_operation() {
         // Viewers may not see a guest's output, and a console gives access to the guest.
         let consoles =
             ["/console", "/vnc", "/logs", "/file", "/directory", "/export"].iter().any(|end| path.ends_with(end));
-        let downloads = path.ends_with("/check");
+        let downloads = path.ends_with("/check") || path.ends_with("/obstacle");
         let viewer = node.call_as(Role::Viewer, json(method.clone(), &path, "{}")).await.status;
         assert_eq!(
             viewer == StatusCode::FORBIDDEN,

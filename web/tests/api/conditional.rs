@@ -93,11 +93,12 @@ async fn check_if_none_match(node: &Node, path: &str) -> Result<(), String> {
 async fn matching_if_none_match_returns_not_modified() {
     let cluster = with_objects().await;
     let node = &cluster.nodes[0];
+    crate::placement::raise_to_newest(node).await;
     let operations = taking(node, "If-None-Match").await;
     assert!(operations.len() >= 17, "{operations:?}");
     for (path, _, operation) in &operations {
         assert!(operation["responses"]["304"]["headers"]["ETag"].is_object(), "{path}");
-        let path = filled(path);
+        let path = filled(path).replace("/net/obstacle", "/net/obstacle?ports=80");
         // The cluster status contains each node's applied index, which may change between two requests.
         let mut asked = Err(String::new());
         for _ in 0..ATTEMPTS {

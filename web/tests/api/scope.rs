@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 146] = [
+const OPERATIONS: [(&str, &str, Rule); 150] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -103,6 +103,10 @@ const OPERATIONS: [(&str, &str, Rule); 146] = [
     ("get", "/api/v1/templates", Rule::Readable),
     ("get", "/api/v1/templates/{name}", Rule::Readable),
     ("get", "/api/v1/net", Rule::Readable),
+    ("get", "/api/v1/net/forwards", Rule::Lists),
+    ("post", "/api/v1/net/forwards", Rule::InBody),
+    ("delete", "/api/v1/net/forwards/{id}", Rule::InBody),
+    ("get", "/api/v1/net/obstacle", Rule::InBody),
     ("get", "/api/v1/net/peers", Rule::Readable),
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
     ("get", "/api/v1/backups", Rule::Lists),

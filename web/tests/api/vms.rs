@@ -41,6 +41,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "autostart": true,
             "boot_order": "disk,cd",
             "card_model": "virtio",
+            "cluster_card": true,
             "cpu_model": "host",
             "cpus": 2,
             "created_at": "2025-10-09T08:53:20.000Z",

@@ -246,9 +246,26 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
                 .with_remedy(format!("waifuctl template delete {template} --dry-run names them"))
         }
         Reject::NoSuchPeer(_) | Reject::PeerTaken { .. } | Reject::NoPeerAddress => peers(reject),
+        Reject::ForwardTaken { .. } | Reject::NoSuchForward(_) | Reject::ForwardNotAllowed(_) => forwards(reject),
         // `words` handles the other rejects. One that neither function handles is shown in the state machine's own
         // words.
         other => Problem::new(ProblemCode::Invalid, other.to_string()),
+    }
+}
+
+fn forwards(reject: &Reject) -> Problem {
+    let problem = |code| Problem::new(code, reject.to_string());
+    match reject {
+        Reject::ForwardTaken { is_replaceable, .. } => problem(ProblemCode::InUse).with_remedy(match is_replaceable {
+            true => "take another port, or add --replace; for several VMs behind one port, forward it to a label",
+            false => "take another port or address; waifuctl net forward list shows those in use",
+        }),
+        Reject::NoSuchForward(_) => Problem {
+            status: 404,
+            title: "There is no such forward".to_owned(),
+            ..problem(ProblemCode::Other).with_remedy("waifuctl net forward list")
+        },
+        _ => problem(ProblemCode::NotAllowed).with_remedy("ask an administrator, or use a token without a scope"),
     }
 }
 

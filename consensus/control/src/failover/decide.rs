@@ -154,6 +154,7 @@ mod tests {
             desired: Desired::Running,
             past: None,
             beside_at_most: None,
+            forwards: Vec::new(),
             address: None,
         };
         let vm = create.record([10, 77, 1, 2].into(), Timestamp(0));

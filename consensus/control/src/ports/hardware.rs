@@ -1,4 +1,4 @@
-//! The port to the devices and the time zones of this node's machine.
+//! The port to the devices, the time zones and the sockets of this node's machine.
 
 use std::fmt;
 use waifud_api::{
@@ -7,9 +7,11 @@ use waifud_api::{
 };
 use waifud_macros::async_trait;
 use waifud_model::{
+    forward::Forward,
     hardware::TimeZone,
     host::{DeviceSource, Host},
     name::DeviceName,
+    vm::Mac,
 };
 
 /// No call changes anything. `host` is from this node's record.
@@ -24,6 +26,10 @@ pub trait HostHardware: Send + Sync + fmt::Debug {
         name: DeviceName,
         choice: DeviceChoice,
     ) -> Result<DeviceSource, (ProblemCode, String)>;
+
+    /// What uses the ports or the floating address of a forward already, if anything does. `nodes` are the MAC addresses of
+    /// all hosts.
+    async fn forward_obstacle(&self, forward: Forward, nodes: Vec<Mac>) -> Result<Option<String>, String>;
 
     fn time_zone(&self) -> TimeZone;
 

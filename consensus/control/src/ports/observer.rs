@@ -14,11 +14,13 @@ use waifud_api::{
 };
 use waifud_model::{
     digest::Blake3,
+    forward::HostNetworks,
     ids::{NodeId, VmId},
     level,
     observed::{VmObservation, VmUsage},
     size::ByteSize,
     time::Timestamp,
+    vm::Mac,
 };
 
 /// What this node knows about all nodes, including itself.
@@ -110,6 +112,10 @@ pub struct NodeSeen {
     pub replicas: BTreeMap<VmId, Timestamp>,
     /// The addresses that its guests use on bridges.
     pub lan: BTreeMap<VmId, Vec<std::net::IpAddr>>,
+    /// The TCP ports that answer in its guests, of those that share a forward.
+    pub answers: BTreeMap<VmId, Vec<u16>>,
+    /// Its own networks; none if it is a witness or too old.
+    pub networks: Option<HostNetworks>,
     pub images: BTreeSet<Blake3>,
 }
 
@@ -159,6 +165,10 @@ impl Observed {
 
     pub fn alive(&self, node: NodeId) -> Option<&NodeSeen> {
         self.seen(node).filter(|seen| seen.alive)
+    }
+
+    pub fn macs_of_hosts(&self) -> Vec<Mac> {
+        self.nodes.values().flat_map(|seen| &seen.networks).flat_map(|networks| networks.macs.clone()).collect()
     }
 
     /// True if a live node has the image with this digest.

@@ -59,6 +59,7 @@ fn merge_with(
             template: image(&spec.image),
             ip: vm.ip,
             mac: vm.mac,
+            bridge_macs: vm.bridge_macs(),
             labels: spec.labels.clone(),
             hardware: hardware(&spec.hardware),
             ssh_keys: spec.cloud_init.ssh_keys.clone(),
@@ -195,6 +196,7 @@ mod tests {
             desired: Desired::Running,
             past: None,
             beside_at_most: None,
+            forwards: Vec::new(),
             address: None,
         };
         Vm { generation: Generation(2), ..create.record(Ipv4Addr::new(10, 77, 1, 2), Timestamp(0)) }

@@ -1,6 +1,7 @@
 //! The command that creates a VM, or restores a deleted one.
 
 use crate::{
+    forward::Ports,
     ids::{Generation, NodeId, VmId},
     migration::Moves,
     name::VmName,
@@ -29,6 +30,9 @@ pub struct CreateVm {
     /// The address that it must get. Since feature level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
+    /// Ports of all hosts that lead to it. Since feature level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forwards: Vec<Ports>,
 }
 
 /// What a restored VM keeps from before its deletion.

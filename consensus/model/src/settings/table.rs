@@ -209,6 +209,13 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::devices",
                     omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
                 }
+                /// Whether it has a card in the cluster's network; true by default. Without one, its `ip` and `mac` stay
+                /// reserved and unused, and its name does not resolve. That needs the datasource `no_cloud`.
+                cluster_card {
+                    type: bool, json: bool, default: true, takes: NextStart, scoped: Free,
+                    missing: "waifud_model::settings::default::cluster_card", omitted: "Clone::clone",
+                    since: $crate::level::FOURTH,
+                }
             }
         }
     };

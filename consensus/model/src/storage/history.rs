@@ -3,6 +3,7 @@
 use super::Schedule;
 use crate::{
     backup::BackupSchedule,
+    forward::Forward,
     hardware::{DataDisk, Firmware},
     host::DeviceSource,
     ids::{Generation, NodeId, SnapshotId, VmId},
@@ -112,6 +113,9 @@ pub struct Deletion {
     /// What the names of its devices stood for. They may be given to other devices meanwhile.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<DeviceName, DeviceSource>,
+    /// The forwards that named it. Their ports are free at once. Since feature level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forwards: Vec<Forward>,
 }
 
 /// The detached disks of a VM that was deleted. They still count in the quotas of its labels. Since feature level 3.

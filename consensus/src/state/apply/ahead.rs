@@ -8,7 +8,7 @@ use super::{
         rules::ahead::{self as rules, Adoption},
         stop::Stop,
     },
-    Work, changes,
+    Work, changes, forwards,
     vms::{self, subject},
 };
 use waifud_model::{
@@ -79,7 +79,10 @@ pub(super) fn adopt(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
                 .diff("mac", &edit.before.mac, &edit.after.mac)
                 .diff("disk_life", &edit.before.disk_life, &edit.after.disk_life)
                 .and(diff(&edit.before.spec, &edit.after.spec));
-            changes::write(work, *edit, changes)
+            let taken = edit.before.history.deletion.iter().flat_map(|deletion| deletion.forwards.clone());
+            let taken: Vec<_> = taken.collect();
+            let reply = changes::write(work, *edit, changes)?;
+            forwards::give(work, &taken, vm).map(|()| reply)
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{
         rules::{backups as rules, vms::Edit},
         stop::Stop,
     },
-    Work, backup_settings as settings, changes, power,
+    Work, backup_settings as settings, changes, forwards, power,
     vms::{self, subject},
 };
 use waifud_model::{
@@ -202,7 +202,9 @@ fn release(work: &mut Work<'_>, name: &TargetName, problem: Option<&str>) -> Res
 fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let rules::Restoration { mut new, old } = rules::may_restore(work.view, request, work.now)?;
+    let mut inherited = Vec::new();
     if let Some(Edit { before, mut after }) = old {
+        inherited = forwards::take(work, before.id)?;
         after.power_at = power::power_time(work, &before, None);
         super::migrations::undo(work, &mut after, "a backup was restored in its place")?;
         new.moves.home = after.moves.home.take().filter(|home| home.node != new.node);
@@ -222,5 +224,6 @@ fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
         backup.of.iter_mut().for_each(|of| of.vm = new.id);
         rows::backup::put(work.db, &backup)?;
     }
-    vms::insert(work, new, Changes::none().set("restored", short_id(request.backup)))
+    let reply = vms::insert(work, new, Changes::none().set("restored", short_id(request.backup)))?;
+    forwards::give(work, &inherited, request.create.id).map(|()| reply)
 }

@@ -58,6 +58,9 @@ pub(super) fn raise_level(work: &mut Work<'_>, wanted: u32) -> Result<Reply, Sto
     if wanted == level::THIRD {
         work.db.execute_batch(include_str!("../schema_3.sql"))?;
     }
+    if wanted == level::FOURTH {
+        work.db.execute_batch(include_str!("../schema_4.sql"))?;
+    }
     let changes = Changes::none().diff("feature_level", &current, &wanted);
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     Ok(Reply::Done)

@@ -7,7 +7,7 @@ use super::{
         rules::{imports as rules, vms::Edit},
         stop::Stop,
     },
-    Work, changes, vms,
+    Work, changes, forwards, vms,
 };
 use waifud_model::{
     command::{CreateVm, Reply},
@@ -37,6 +37,7 @@ pub(super) fn delete_with_disks(work: &mut Work<'_>, id: VmId, expect: Option<Ge
 }
 
 fn begin_deletion(work: &mut Work<'_>, Edit { before, after }: Edit, kind: &str) -> Result<Reply, Stop> {
+    forwards::take(work, after.id)?;
     rows::vm::update(work.db, &after, before.allocation())?;
     let changes = Changes::none().diff("phase", &before.phase.word(), &after.phase.word()).set(kind, true);
     work.events.add(vms::subject(&after), EventKind::Deleting, changes)?;

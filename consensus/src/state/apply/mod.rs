@@ -12,6 +12,7 @@ mod changes;
 mod cloud_init;
 mod cluster;
 mod failovers;
+mod forwards;
 mod hosts;
 mod imports;
 mod migrations;
@@ -199,6 +200,7 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::Backup(command) => backups::apply(work, command),
         Command::Migration(command) => migrations::apply(work, command),
         Command::Host(command) => hosts::apply(work, command),
+        Command::Forward(command) => forwards::apply(work, command),
         Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),

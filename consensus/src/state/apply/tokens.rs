@@ -57,6 +57,9 @@ fn limit_changes(limits: &TokenLimits) -> Changes {
     for device in &limits.devices {
         changes = changes.set(&format!("devices.{device}"), true);
     }
+    for grant in &limits.forwards {
+        changes = changes.set("forwards", grant);
+    }
     quota.fold(changes, |changes, (quantity, limit)| changes.set(&format!("quota.{quantity}"), quantity.text(limit)))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     super::{differences::diff, events::Changes, rows, rows::Word, rules, stop::Stop},
-    Work,
+    Work, forwards,
 };
 use waifud_model::{
     backup::{BackupSchedule, FailedBackup},
@@ -23,10 +23,16 @@ pub(super) fn subject(vm: &Vm) -> Subject {
 pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let vm = rules::vms::may_create(work.view, create, work.now)?;
+    let origin = if create.past.is_some() { Changes::none().set("undeleted", true) } else { Changes::none() };
+    let reply = insert(work, vm, origin)?;
     if let Some(deletion) = create.past.as_ref().and_then(|past| past.history.deletion.as_deref()) {
-        give_schedules(work, deletion, vm.id)?;
+        give_schedules(work, deletion, create.id)?;
+        forwards::give(work, &deletion.forwards, create.id)?;
     }
-    insert(work, vm, if create.past.is_some() { Changes::none().set("undeleted", true) } else { Changes::none() })
+    if let Reply::Vm(vm) = &reply {
+        forwards::add_for_new(work, vm, &create.forwards)?;
+    }
+    Ok(reply)
 }
 
 /// Writes a new VM that a rule has allowed. `origin` ends its event.
@@ -84,7 +90,9 @@ pub(super) fn delete(work: &mut Work<'_>, id: VmId, expect: Option<Generation>, 
         changes = changes.set("now", true);
     }
     if work.level >= level::THIRD {
-        vm.history.deletion = Some(Box::new(belongings(work, &vm)?));
+        let mut deletion = belongings(work, &vm)?;
+        deletion.forwards.extend(forwards::take(work, id)?);
+        vm.history.deletion = Some(Box::new(deletion));
     }
     if is_hastened || work.level >= level::THIRD {
         rows::vm::update(work.db, &vm, vm.allocation())?;
@@ -117,6 +125,7 @@ pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop>
 
 /// Deletes the VM's record, which frees its name, address and MAC.
 pub(super) fn delete_record(work: &mut Work<'_>, vm: &Vm) -> Result<(), Stop> {
+    forwards::take(work, vm.id)?;
     rows::vm::delete(work.db, vm)?;
     super::templates::reserve_for(work, vm)?;
     hand_over_schedules(work, vm, None)?;
@@ -124,7 +133,7 @@ pub(super) fn delete_record(work: &mut Work<'_>, vm: &Vm) -> Result<(), Stop> {
     work.events.add(subject(vm), EventKind::Deleted, changes)
 }
 
-/// The name of a VM, and the schedules that name it.
+/// The name of a VM, the schedules that name it, and the forwards that its deletion has taken so far.
 fn belongings(work: &Work<'_>, vm: &Vm) -> Result<Deletion, Stop> {
     let mut backup_schedules = Vec::new();
     for target in work.view.backup_targets()? {
@@ -134,7 +143,8 @@ fn belongings(work: &Work<'_>, vm: &Vm) -> Result<Deletion, Stop> {
     let schedule = rows::named::one(work.view, &vm.id.to_string())?;
     let mut devices = work.view.node(vm.node)?.map(|node| node.host.devices).unwrap_or_default();
     devices.retain(|name, _| vm.spec.hardware.devices.contains(name));
-    Ok(Deletion { name: vm.last_name().clone(), schedule, backup_schedules, devices })
+    let forwards = vm.history.deletion.as_ref().map(|earlier| earlier.forwards.clone()).unwrap_or_default();
+    Ok(Deletion { name: vm.last_name().clone(), schedule, backup_schedules, devices, forwards })
 }
 
 /// Gives a VM these schedules, except those whose target was removed.

@@ -10,6 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{
     alert::Alert,
     backup::Lineage,
+    forward::Forward,
     level,
     storage::{Ahead, Orphans, Retention, Schedule, Series},
     template::{CatalogEntry, Claim, TemplateSettings},
@@ -96,6 +97,15 @@ impl Named for Alert {
 
     fn name(&self) -> String {
         self.key()
+    }
+}
+
+impl Named for Forward {
+    const TABLE: &'static str = "forwards";
+    const SINCE: u32 = level::FOURTH;
+
+    fn name(&self) -> String {
+        self.opening()
     }
 }
 

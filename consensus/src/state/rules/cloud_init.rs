@@ -2,6 +2,7 @@
 
 use super::{super::view::View, RuleError, next, specification, vms};
 use waifud_model::{
+    change,
     cloud_init::CloudDefaults,
     command::{SetCloudDefaults, SetCloudInit},
     reject::Reject,
@@ -12,6 +13,7 @@ pub(in crate::state) fn may_set(view: View<'_>, set: &SetCloudInit) -> Result<vm
     let before = vms::find_changeable(view, set.vm, set.expect)?;
     let mut after = before.clone();
     after.spec.cloud_init = set.cloud_init.clone();
+    change::check_cluster_card(&after.spec)?;
     if set.rerun {
         after.instance = next(before.highest_instance(), "rerun", "this guest has had too many lives")?;
     }

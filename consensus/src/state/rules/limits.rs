@@ -39,6 +39,7 @@ pub(in crate::state) fn allow(
             "a token with a scope can only lower this limit; an administrator can raise or remove it",
         )?;
     }
+    super::forwards::may_join(view, scope, before.map(|spec| &spec.labels), &after.labels)?;
     let Some(limits) = limits else { return Ok(()) };
     let had = before.map(|spec| spec.hardware.clone()).unwrap_or_default();
     match limits.forbidden_card(&had, &after.hardware) {

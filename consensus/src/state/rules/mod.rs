@@ -12,6 +12,7 @@ pub(super) mod cas;
 pub(super) mod cloud_init;
 pub(super) mod cluster;
 pub(super) mod failovers;
+pub(super) mod forwards;
 pub(super) mod hosts;
 pub(super) mod imports;
 pub(super) mod limits;

@@ -44,6 +44,7 @@ pub(in crate::state) fn may_join(view: View<'_>, add: &AddNode, now: Timestamp) 
     tokens::may_use(view, add.token, now)?;
     let nodes = view.nodes()?;
     is_unique(&nodes, new)?;
+    super::forwards::is_not_floating(view, new.advertise)?;
     let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
     let mut taken: BTreeSet<Ipv4Net> = nodes.iter().map(|node| node.subnet).collect();
     taken.extend(network::peer_subnet(cluster.cidr, cluster.subnet_prefix));
@@ -99,6 +100,7 @@ pub(in crate::state) fn may_update(
     check_capacity(capacity)?;
     let node = find(view, id)?;
     no_other_has(view, id, "address", |other| other.advertise == advertise)?;
+    super::forwards::is_not_floating(view, advertise)?;
     Ok(node)
 }
 

@@ -11,7 +11,7 @@ use waifud_model::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::state) enum Permissions {
     /// A person or their program, the VMs that they may access, and the limits of their token.
-    Person(Authority, Scope, Option<TokenLimits>),
+    Person(Authority, Scope, Option<Box<TokenLimits>>),
     Node(NodeId),
 }
 
@@ -25,7 +25,7 @@ impl Permissions {
                 let token = view.api_token(*id)?.filter(|token| !token.has_expired(now));
                 token.map(|token| {
                     let authority = Authority { role: token.role, token: Some(token.description) };
-                    Self::Person(authority, token.scope, token.limits)
+                    Self::Person(authority, token.scope, token.limits.map(Box::new))
                 })
             }
         };
@@ -62,7 +62,7 @@ impl Permissions {
 
     pub(in crate::state) fn limits(&self) -> Option<&TokenLimits> {
         match self {
-            Self::Person(.., limits) => limits.as_ref(),
+            Self::Person(.., limits) => limits.as_deref(),
             Self::Node(_) => None,
         }
     }

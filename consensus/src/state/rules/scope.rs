@@ -62,9 +62,10 @@ pub(in crate::state) fn may_result_in(
     limits::allow(view, (scope, caller.limits()), vm.id, before.map(|vm| &vm.spec), &vm.spec, extras)
 }
 
-/// The scope that limits a command. A session concerns only the caller's own token, and inherits its scope.
+/// The scope that limits a command. A session concerns only the caller's own token, and inherits its scope. The
+/// rules for forwards check the scope themselves.
 fn scope_for<'a>(caller: &'a Permissions, command: &Command) -> Option<&'a Scope> {
-    caller.scope().filter(|_| !matches!(command, Command::Session(_)))
+    caller.scope().filter(|_| !matches!(command, Command::Session(_) | Command::Forward(_)))
 }
 
 fn inside(scope: &Scope, labels: &Labels) -> Result<(), Reject> {

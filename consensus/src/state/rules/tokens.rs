@@ -72,7 +72,12 @@ fn check_limits(token: &ApiToken) -> Result<(), Reject> {
     if token.scope.is_whole() {
         return bad("scope", "a token with bridges or a quota needs one");
     }
-    let counts = [("bridges", limits.bridges.len()), ("vlans", limits.vlans.len()), ("devices", limits.devices.len())];
+    let counts = [
+        ("bridges", limits.bridges.len()),
+        ("vlans", limits.vlans.len()),
+        ("devices", limits.devices.len()),
+        ("forwards", limits.forwards.len()),
+    ];
     let excess = counts.into_iter().find(|(_, count)| *count > BRIDGES_MAX);
     excess.map_or(Ok(()), |(field, count)| bad(field, format!("{count} given; at most {BRIDGES_MAX}")))
 }

@@ -92,6 +92,7 @@ impl View<'_> {
         if level < level::THIRD {
             was.moves.epoch = 0;
         }
+        was.history.deletion.iter_mut().filter(|_| level < level::FOURTH).for_each(|old| old.forwards.clear());
         was.spec.hardware.devices = self.devices_left_for(&was)?;
         let past = Some(PreservedState::from(&was));
         Ok(CreateVm {
@@ -100,6 +101,7 @@ impl View<'_> {
             node: was.node,
             past,
             beside_at_most: None,
+            forwards: Vec::new(),
             address: None,
             desired: was.desired,
             spec: was.spec,

@@ -152,8 +152,13 @@ impl Reference {
     pub(super) fn with_deletion(&self, mut vm: Vm) -> Vm {
         let schedule =
             self.state.schedules.iter().find(|schedule| schedule.target == ScheduleTarget::Vm(vm.id)).cloned();
-        let deletion =
-            Deletion { name: vm.last_name().clone(), schedule, backup_schedules: Vec::new(), devices: [].into() };
+        let deletion = Deletion {
+            name: vm.last_name().clone(),
+            schedule,
+            backup_schedules: Vec::new(),
+            forwards: Vec::new(),
+            devices: [].into(),
+        };
         vm.history.deletion = self.is_at_third_level().then(|| Box::new(deletion));
         vm
     }

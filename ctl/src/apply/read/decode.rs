@@ -2,8 +2,8 @@
 //! rest again.
 
 use super::{
-    Origin, WantedNode, WantedTemplate, WantedVm,
-    mend::{Mended, clear_nulls, mend, settings_as_text, variants},
+    Origin, WantedForward, WantedNode, WantedTemplate, WantedVm,
+    mend::{Mended, clear_nulls, forward_as_text, mend, settings_as_text, variants},
     tree::{Fault, Path, Tree},
 };
 use crate::{
@@ -19,7 +19,8 @@ use std::{
     path::{Path as FilePath, PathBuf},
 };
 use waifud_api::{
-    document::{KINDS, NodeDocument, TemplateDocument, VmDocument},
+    document::{ALL_KINDS, NodeDocument, TemplateDocument, VmDocument},
+    forward::ForwardCreate,
     user_data::UserDataIn,
 };
 use waifud_model::{checksum::Checksum, cloud_init::ssh_keys::has_private_key};
@@ -28,6 +29,7 @@ pub(super) enum Described {
     Vm(Box<WantedVm>),
     Template(WantedTemplate),
     Node(WantedNode),
+    Forward(WantedForward),
 }
 
 /// The maximum edit distance for a suggested field name.
@@ -68,6 +70,10 @@ pub(super) fn document(
             reader.typed(&mut tree).and_then(|document| reader.template(document, checksums, &tree))
         }
         "node" => reader.typed(&mut tree).map(|document| reader.node(document)),
+        "forward" => {
+            forward_as_text(&mut tree);
+            reader.typed(&mut tree).map(|document| reader.forward(document))
+        }
         other => {
             let line = tree.line(&["kind".to_owned()]).unwrap_or(line);
             return Err(reader.only(line, format!("kind: {other:?} is unknown; use {kinds}")));
@@ -76,9 +82,9 @@ pub(super) fn document(
     described.filter(|_| reader.faults.is_empty()).ok_or(reader.faults)
 }
 
-/// `vm, template or node`.
+/// `vm, template, node or forward`.
 fn kinds() -> String {
-    let [others @ .., last] = KINDS;
+    let [others @ .., last] = ALL_KINDS;
     format!("{} or {last}", others.join(", "))
 }
 
@@ -266,6 +272,16 @@ impl Reader<'_> {
             name: document.name,
             image: Image { source, checksum, system },
         }))
+    }
+
+    fn forward(&mut self, document: ForwardCreate) -> Described {
+        if [document.vm.is_some(), document.labels.is_some(), document.cluster].iter().filter(|is| **is).count() != 1 {
+            self.fault(self.line, "a forward needs one of vm, labels and cluster: true");
+        }
+        if document.ports.is_none() && document.at.is_none() {
+            self.fault(self.line, "ports or at is missing");
+        }
+        Described::Forward(WantedForward { origin: Origin { file: self.file.to_owned(), line: self.line }, document })
     }
 
     fn node(&self, document: NodeDocument) -> Described {

@@ -56,6 +56,24 @@ pub(super) fn clear_nulls(tree: &mut Tree) {
     }
 }
 
+/// Lets a forward's `ports` be a number, and its `from` be one network, or have single addresses.
+pub(super) fn forward_as_text(tree: &mut Tree) {
+    if let Some(ports @ Value::Number(_)) = tree.value.get_mut("ports") {
+        *ports = ports.to_string().into();
+    }
+    let Some(from) = tree.value.get_mut("from") else { return };
+    match from {
+        Value::Null => *from = json!([]),
+        Value::String(list) => *from = list.split(',').collect(),
+        _ => {}
+    }
+    for item in from.as_array_mut().into_iter().flatten() {
+        if let Some(Ok(network)) = item.as_str().map(waifud_model::forward::network) {
+            *item = network.to_string().into();
+        }
+    }
+}
+
 /// Lets `node_labels` be a mapping as `labels` is, and other settings that are texts be lists or numbers.
 pub(super) fn settings_as_text(tree: &mut Tree) {
     for field in [

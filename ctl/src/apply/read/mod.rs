@@ -24,7 +24,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use tree::Tree;
-use waifud_api::document::{KINDS, NodeDocument, VmDocument};
+use waifud_api::{
+    document::{ALL_KINDS, NodeDocument, VmDocument},
+    forward::ForwardCreate,
+};
 use waifud_common::{files::read_input, text};
 use waifud_model::name::TemplateName;
 
@@ -66,18 +69,25 @@ pub(crate) struct WantedNode {
     pub(crate) document: NodeDocument,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WantedForward {
+    pub(crate) origin: Origin,
+    pub(crate) document: ForwardCreate,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Wanted {
     pub(crate) templates: Vec<WantedTemplate>,
     pub(crate) vms: Vec<WantedVm>,
     pub(crate) nodes: Vec<WantedNode>,
+    pub(crate) forwards: Vec<WantedForward>,
     /// Files and directories in the given directories that were not read.
     pub(crate) skipped: Vec<PathBuf>,
 }
 
 impl Wanted {
     const fn is_empty(&self) -> bool {
-        self.templates.is_empty() && self.vms.is_empty() && self.nodes.is_empty()
+        self.templates.is_empty() && self.vms.is_empty() && self.nodes.is_empty() && self.forwards.is_empty()
     }
 }
 
@@ -139,7 +149,7 @@ fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
 
 fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
     // stdin has no file extension, so TOML is recognised by the header of a list.
-    let listed = |line: &str| KINDS.iter().any(|kind| line.trim_end() == format!("[[{kind}]]"));
+    let listed = |line: &str| ALL_KINDS.iter().any(|kind| line.trim_end() == format!("[[{kind}]]"));
     let is_toml = match path.extension() {
         Some(ending) => ending.eq_ignore_ascii_case("toml"),
         None => text.lines().any(listed),
@@ -158,6 +168,7 @@ fn within(name: &str, dir: &Path, tree: Tree, wanted: &mut Wanted, faults: &mut 
         Ok(Described::Vm(vm)) => wanted.vms.push(*vm),
         Ok(Described::Template(template)) => wanted.templates.push(template),
         Ok(Described::Node(node)) => wanted.nodes.push(node),
+        Ok(Described::Forward(forward)) => wanted.forwards.push(forward),
         Err(more) => faults.extend(more),
     };
     match &tree.value {
@@ -183,8 +194,9 @@ fn twice(wanted: &Wanted, faults: &mut Vec<Fault>) {
     let vms = wanted.vms.iter().map(|vm| (format!("vm {}", vm.document.name), &vm.origin));
     let templates = wanted.templates.iter().map(|template| (format!("template {}", template.name), &template.origin));
     let nodes = wanted.nodes.iter().map(|node| (format!("node {}", node.document.name), &node.origin));
+    let forwards = wanted.forwards.iter().map(|one| (format!("forward {}", one.document.opening()), &one.origin));
     let mut seen = BTreeMap::<String, &Origin>::new();
-    for (object, origin) in vms.chain(templates).chain(nodes) {
+    for (object, origin) in vms.chain(templates).chain(nodes).chain(forwards) {
         if let Some(first) = seen.get(&object) {
             let what = format!("{object} is described twice; first in {first}");
             faults.push(Fault { file: origin.file.clone(), line: Some(origin.line), what });

@@ -6,7 +6,7 @@ use crate::{
     context::Context,
     exit::Failure,
     time::clock,
-    views::vm::details,
+    views::{address, vm::details},
     wait::{self, Goal},
 };
 use waifud_api::{
@@ -101,7 +101,7 @@ async fn restore(context: &Context, backup: &Backup, query: &RestoreQuery, shown
     if context.wait {
         vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
     }
-    phase.done(&format!("{} is restored", vm.name), &format!("{} on {}", vm.ip, vm.node));
+    phase.done(&format!("{} is restored", vm.name), &format!("{} on {}", address::of(&vm), vm.node));
     if let Some(old) = replaced {
         context.hint(&format!("when you no longer need the previous disks: waifuctl delete {old}"));
     }

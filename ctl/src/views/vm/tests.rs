@@ -223,6 +223,7 @@ fn vm_details_and_yaml() {
           tpm: false
           nested: false
           disk_iops: 0
+          cluster_card: true
           ssh_keys:
           - ssh-ed25519 AAAA me
           - ssh-rsa BBBB you

@@ -1,5 +1,5 @@
 //! The vendor-data that guests get if the cluster has none of its own. It has a cloud-config with which
-//! cloud-init reports its end, and scripts for the search domain, the guest agent, and the machine-id of a copy.
+//! cloud-init reports its end, and scripts for the search domain, cards in the LAN, the guest agent, and the machine-id of a copy.
 //!
 //! The scripts are not `runcmd` or `packages`, because cloud-init merges cloud-configs by key: a user's own list would
 //! replace ours. It keeps the scripts of vendor-data apart (22.4 `cloudinit/config/cc_scripts_vendor.py`) and runs them
@@ -13,6 +13,7 @@ use crate::{Instance, instance::DOMAIN, phone_home};
 use std::borrow::Cow;
 
 const SEARCH_DOMAIN: &str = include_str!("vendor_data/search-domain");
+const LAN_CARDS: &str = include_str!("vendor_data/lan-cards");
 const MACHINE_ID: &str = include_str!("vendor_data/machine-id");
 const GUEST_AGENT: &str = include_str!("vendor_data/guest-agent");
 
@@ -23,11 +24,15 @@ pub(super) fn render(instance: &Instance) -> Cow<'_, [u8]> {
     if let Some(given) = &instance.defaults.vendor_data {
         return Cow::Borrowed(given.as_bytes());
     }
-    let scripts = part("x-shellscript", "waifud-guest-agent", GUEST_AGENT)
+    let mut scripts = part("x-shellscript", "waifud-guest-agent", GUEST_AGENT)
         + &part("x-shellscript", "waifud-machine-id", MACHINE_ID);
-    let parts = if instance.cloud_init.network_config.is_some() {
-        // The user has chosen the network, and the documents are on a disk that was written when the VM was started:
-        // its instance-id may be an old one by the time of a report.
+    let has_own_network = instance.cloud_init.network_config.is_some();
+    if !has_own_network && !instance.cards.possible.is_empty() {
+        let macs: Vec<_> = instance.cards.possible.iter().map(ToString::to_string).collect();
+        scripts += &part("x-shellscript", "waifud-lan-cards", &LAN_CARDS.replace("@MACS@", &macs.join(" ")));
+    }
+    let parts = if has_own_network || instance.cards.lacks_cluster_card {
+        // The guest may not reach the metadata service, and cloud-init would try its report for a long time.
         scripts
     } else {
         let domain = SEARCH_DOMAIN.replace("@MAC@", &instance.mac.to_string()).replace("@DOMAIN@", DOMAIN);

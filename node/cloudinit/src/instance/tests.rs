@@ -7,6 +7,7 @@ use waifud_model::cloud_init::UserData;
 pub(crate) fn sample() -> Instance {
     Instance {
         guest_id: None,
+        cards: Default::default(),
         id: VmId::from_random([0x5a; 16]),
         instance: 1,
         name: VmName::new("web-1").unwrap(),

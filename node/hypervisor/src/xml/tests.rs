@@ -102,10 +102,20 @@ fn domain_for_windows_with_devices_of_the_host() {
         devices: serde_json::from_value(devices).unwrap(),
         drivers_cd: Some("/images/drivers.iso".into()),
         has_answers: true,
+        lacks_cluster_card: false,
         start_after: "dns,nas".parse().unwrap(),
         fixed: [("os".to_owned(), "windows".to_owned())].into(),
     };
     expect_file!["goldens/kvm-windows.xml"].assert_eq(&xml(&spec, None));
+}
+
+#[test]
+fn domain_without_cluster_card_keeps_its_other_cards() {
+    let mut spec = equipped();
+    spec.extras.lacks_cluster_card = true;
+    let xml = xml(&spec, None);
+    assert_eq!(xml.matches("<interface ").count(), spec.cards.len());
+    assert!(!xml.contains("<interface type=\"network\""), "{xml}");
 }
 
 #[test]

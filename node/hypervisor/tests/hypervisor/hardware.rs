@@ -340,6 +340,7 @@ fn iso(name: &str) -> Vec<u8> {
     let ip = Ipv4Addr::new(10, 77, 1, 2);
     seed::image(&Documents::render(&Instance {
         guest_id: None,
+        cards: Default::default(),
         id: VmId::from_random([1; 16]),
         instance: 1,
         name: name.parse().unwrap(),

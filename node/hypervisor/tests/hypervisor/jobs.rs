@@ -46,6 +46,7 @@ async fn disk_contract(stage: &dyn Stage, hypervisor: &dyn FullHypervisor, pools
         desired: Desired::Running,
         past: None,
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
     };
     let disks = DiskSet::of(&record.record(spec.nic.ip, Default::default()));

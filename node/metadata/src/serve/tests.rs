@@ -48,6 +48,7 @@ pub(crate) fn instance(number: u8, instance_number: u32, imds: Imds) -> Instance
     let user_data = UserData::new(format!("#cloud-config\n# of {number}\n").into_bytes()).unwrap();
     Instance {
         guest_id: None,
+        cards: Default::default(),
         id: VmId::from_random([number; 16]),
         instance: instance_number,
         name: VmName::new(format!("vm-{number}")).unwrap(),

@@ -25,7 +25,7 @@ use tokio::net::UdpSocket;
 fn options_match_golden() {
     expect![[r#"
         dhcp-option=3,10.77.3.1
-        dhcp-option=121,169.254.169.254/32,10.77.3.1,0.0.0.0/0,10.77.3.1
+        dhcp-option=121,169.254.169.254/32,10.77.3.1,0.0.0.0/0,10.77.3.1,10.77.0.0/16,10.77.3.1
         dhcp-option=119,waifu.internal
         dhcp-ignore-names
         no-hosts
@@ -34,7 +34,8 @@ fn options_match_golden() {
         no-negcache
         server=/waifu.internal/127.0.0.1#7453
         server=/77.10.in-addr.arpa/127.0.0.1#7453
-        dhcp-range=10.77.0.0,static,255.255.0.0,10.77.255.255"#]]
+        dhcp-range=set:foreign,10.77.0.0,static,255.255.0.0,10.77.255.255
+        dhcp-option=tag:foreign,121,169.254.169.254/32,10.77.3.1,0.0.0.0/0,10.77.3.1"#]]
     .assert_eq(&options(&example()).join("\n"));
 }
 
@@ -186,7 +187,7 @@ async fn inside(dir: &Path) {
 
     // Names from the host's /etc/hosts and hostnames of guests are not VM names.
     let given = "10.77.3.2/24 via 10.77.3.1, waifu.internal, search waifu.internal, 10.77.3.1, mtu 1420, \
-                 169.254.169.254/32 10.77.3.1 0.0.0.0/0 10.77.3.1";
+                 169.254.169.254/32 10.77.3.1 0.0.0.0/0 10.77.3.1 10.77.0.0/16 10.77.3.1";
     assert_eq!(lease(dir).await, given);
     for name in ["db", "other"] {
         assert_eq!(resolve(&format!("{name}.waifu.internal"), RecordType::A).await, "NXDomain", "{name}");
@@ -218,5 +219,5 @@ async fn inside(dir: &Path) {
     // A guest with an address of another subnet.
     let changed = Command::new("ip").args("-n guest link set eth0 address 52:54:0a:4d:09:09".split(' ')).status();
     assert!(changed.unwrap().success());
-    assert_eq!(lease(dir).await, given.replace("10.77.3.2/24", "10.77.9.9/16"));
+    assert_eq!(lease(dir).await, given.replace("10.77.3.2/24", "10.77.9.9/16").replace(" 10.77.0.0/16 10.77.3.1", ""));
 }

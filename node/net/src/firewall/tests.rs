@@ -30,7 +30,7 @@ fn ruleset_matches_golden() {
 }
 
 /// Runs a script with a ruleset as its input, in a new network namespace.
-fn in_namespace(script: &str, input: &str) -> String {
+pub(crate) fn in_namespace(script: &str, input: &str) -> String {
     let mut child = Process::new("unshare")
         .args(["--map-root-user", "--net", "sh", "-ec", script])
         .stdin(Stdio::piped())

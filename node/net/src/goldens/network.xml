@@ -16,7 +16,7 @@
   </ip>
   <dnsmasq:options>
     <dnsmasq:option value="dhcp-option=3,10.77.3.1"/>
-    <dnsmasq:option value="dhcp-option=121,169.254.169.254/32,10.77.3.1,0.0.0.0/0,10.77.3.1"/>
+    <dnsmasq:option value="dhcp-option=121,169.254.169.254/32,10.77.3.1,0.0.0.0/0,10.77.3.1,10.77.0.0/16,10.77.3.1"/>
     <dnsmasq:option value="dhcp-option=119,waifu.internal"/>
     <dnsmasq:option value="dhcp-ignore-names"/>
     <dnsmasq:option value="no-hosts"/>
@@ -25,6 +25,7 @@
     <dnsmasq:option value="no-negcache"/>
     <dnsmasq:option value="server=/waifu.internal/127.0.0.1#7453"/>
     <dnsmasq:option value="server=/77.10.in-addr.arpa/127.0.0.1#7453"/>
-    <dnsmasq:option value="dhcp-range=10.77.0.0,static,255.255.0.0,10.77.255.255"/>
+    <dnsmasq:option value="dhcp-range=set:foreign,10.77.0.0,static,255.255.0.0,10.77.255.255"/>
+    <dnsmasq:option value="dhcp-option=tag:foreign,121,169.254.169.254/32,10.77.3.1,0.0.0.0/0,10.77.3.1"/>
   </dnsmasq:options>
 </network>

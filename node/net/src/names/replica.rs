@@ -8,6 +8,7 @@ use waifud_macros::async_trait;
 use waifud_model::{
     name::{NodeName, VmName},
     network::gateway,
+    vm::Vm,
 };
 
 /// Names from this node's copy of the state.
@@ -20,6 +21,10 @@ impl Replica {
     }
 }
 
+const fn is_connected(vm: &Vm) -> bool {
+    vm.spec.hardware.cluster_card
+}
+
 fn unreadable(error: ReadError) -> RecordsError {
     RecordsError(Box::new(error))
 }
@@ -28,7 +33,10 @@ fn unreadable(error: ReadError) -> RecordsError {
 impl Records for Replica {
     async fn vm(&self, name: &VmName) -> Result<Option<Ipv4Addr>, RecordsError> {
         let name = name.clone();
-        self.0.read(move |view| Ok(view.vm_by_name(&name)?.map(|vm| vm.ip))).await.map_err(unreadable)
+        self.0
+            .read(move |view| Ok(view.vm_by_name(&name)?.filter(is_connected).map(|vm| vm.ip)))
+            .await
+            .map_err(unreadable)
     }
 
     async fn node(&self, name: &NodeName) -> Result<Option<Ipv4Addr>, RecordsError> {
@@ -39,7 +47,7 @@ impl Records for Replica {
 
     async fn owner(&self, ip: Ipv4Addr) -> Result<Option<Owner>, RecordsError> {
         let read = self.0.read(move |view| {
-            if let Some(vm) = view.vm_by_ip(ip)? {
+            if let Some(vm) = view.vm_by_ip(ip)?.filter(is_connected) {
                 return Ok(Some(Owner::Vm(vm.name)));
             }
             // There are few nodes, and no index for gateway addresses: each is the first address of its subnet.

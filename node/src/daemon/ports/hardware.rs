@@ -1,32 +1,36 @@
-//! Gives the web crate the devices and the time zones of this machine.
+//! Gives the web crate the devices, the time zones and the sockets of this machine.
 
-use crate::config::Config;
+use crate::{config::Config, guests::forwards};
 use std::path::PathBuf;
 use waifud_api::{
     device::{DeviceChoice, FoundDevice},
     problem::ProblemCode,
 };
+use waifud_common::causes::chain;
 use waifud_control::ports::HostHardware;
 use waifud_hypervisor::devices;
 use waifud_macros::async_trait;
 use waifud_model::{
+    forward::Forward,
     hardware::TimeZone,
     host::{DeviceSource, Host},
     name::DeviceName,
     storage::PoolKind,
+    vm::Mac,
 };
 use waifud_tasks::spawn_blocking;
 
 #[derive(Debug)]
 pub(crate) struct MachineHardware {
     own_dirs: Vec<PathBuf>,
+    bridge: String,
 }
 
 impl MachineHardware {
     pub(crate) fn new(config: &Config) -> Self {
         let pools =
             config.pools.iter().filter(|pool| pool.kind == PoolKind::Dir).map(|pool| PathBuf::from(&pool.place));
-        Self { own_dirs: pools.chain([config.node.data_dir.clone()]).collect() }
+        Self { own_dirs: pools.chain([config.node.data_dir.clone()]).collect(), bridge: config.network.bridge.clone() }
     }
 }
 
@@ -46,6 +50,10 @@ impl HostHardware for MachineHardware {
         spawn_blocking(move || devices::choose(&host, &name, &choice, &own_dirs))
             .await
             .map_err(|error| (ProblemCode::Internal, error.to_string()))?
+    }
+
+    async fn forward_obstacle(&self, forward: Forward, nodes: Vec<Mac>) -> Result<Option<String>, String> {
+        forwards::obstacle(&self.bridge, &forward, &nodes).await.map_err(|error| chain(&*error))
     }
 
     fn time_zone(&self) -> TimeZone {

@@ -11,13 +11,18 @@ use crate::{
         new_members,
         pool_monitor::POOLS,
     },
-    guests::{lan::LAN, usage::NODE_USAGE},
+    guests::{
+        forwards::{ANSWERS, NETWORKS},
+        lan::LAN,
+        usage::NODE_USAGE,
+    },
     host::clock,
     listeners::https::PANEL,
 };
 use serde::de::DeserializeOwned;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    str::FromStr,
     sync::Arc,
     time::Duration,
 };
@@ -217,9 +222,6 @@ fn seen(
     let replicas = published.into_iter().flat_map(|p| p.with_prefix(Replica::KEYS));
     let replica =
         |(key, at): (&str, &str)| Some((key[Replica::KEYS.len()..].parse().ok()?, Timestamp(at.parse().ok()?)));
-    let addresses = |(key, words): (&str, &str)| {
-        Some((key[LAN.len()..].parse().ok()?, words.split(' ').filter_map(|word| word.parse().ok()).collect()))
-    };
     NodeSeen {
         alive: member.alive,
         since: started.filter(|_| member.alive).unwrap_or_else(|| anchor.wall(member.since)),
@@ -236,9 +238,19 @@ fn seen(
         vms: vms.filter_map(|(key, value)| Some((VmObservation::vm_of_key(key)?, value.parse().ok()?))).collect(),
         usage: uses.flat_map(|(_, value)| VmUsage::unpack(value)).collect(),
         replicas: replicas.filter_map(replica).collect(),
-        lan: published.into_iter().flat_map(|p| p.with_prefix(LAN)).filter_map(addresses).collect(),
+        lan: lists(published, LAN),
+        answers: lists(published, ANSWERS),
+        networks: get(NETWORKS).and_then(|text| serde_json::from_str(text).ok()),
         images: images.filter_map(|(key, _)| version_of(key)).collect::<BTreeSet<_>>(),
     }
+}
+
+/// The values whose keys are a prefix and a VM's id. Each is a list with spaces.
+fn lists<T: FromStr>(published: Option<&NodeObservations>, prefix: &str) -> BTreeMap<VmId, Vec<T>> {
+    let list = |(key, words): (&str, &str)| {
+        Some((key[prefix.len()..].parse().ok()?, words.split(' ').filter_map(|word| word.parse().ok()).collect()))
+    };
+    published.into_iter().flat_map(|published| published.with_prefix(prefix)).filter_map(list).collect()
 }
 
 fn version_of(key: &str) -> Option<Blake3> {

@@ -1,7 +1,11 @@
 //! Connects reconcile with the cluster: the VMs wanted on this node come from the replica, reports go to the log, and observations to
 //! gossip. Also gives the web crate access to what reconcile knows.
 
-use crate::{cluster::copy_check::CopyCheck, guests::instance, host::clock};
+use crate::{
+    cluster::copy_check::CopyCheck,
+    guests::{instance, lan::LAN},
+    host::clock,
+};
 use futures::StreamExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -202,7 +206,7 @@ impl Intent for ReplicaIntent {
         if let Some(answers) = answer_file(vm) {
             return Ok(Some(seed::answers(answers)));
         }
-        if vm.spec.cloud_init.network_config.is_none() {
+        if !vm.spec.has_seed_disk() {
             return Ok(None);
         }
         let (vm, mtu) = (vm.clone(), self.mtu);
@@ -220,10 +224,14 @@ impl Intent for ReplicaIntent {
         first.retain(|other| {
             let is_alive = other.node == self.me || members.get(&other.node).is_some_and(|member| member.alive);
             let seen = observations.get(&other.node).and_then(|of| of.get(&VmObservation::key(other.id))?.parse().ok());
+            let is_in_lan =
+                || observations.get(&other.node).is_some_and(|of| of.get(&format!("{LAN}{}", other.id)).is_some());
             // A router or a NAS may never use its address in the cluster's network.
             let is_up = |seen: VmObservation| {
                 seen.state == VmState::Running
-                    && (!seen.seen_by.is_empty() || seen.since.plus(START_AFTER_AT_MOST) < clock::now())
+                    && (!seen.seen_by.is_empty()
+                        || (!other.spec.hardware.cluster_card && is_in_lan())
+                        || seen.since.plus(START_AFTER_AT_MOST) < clock::now())
             };
             let should_run = other.phase == Phase::Live && other.desired == Desired::Running;
             should_run && if is_alive { !seen.is_some_and(is_up) } else { after_boot }

@@ -8,6 +8,7 @@ use crate::{
     doctor::{DevicesProbe, NodeDoctor},
     facts::Facts,
     guests::{
+        forwards::{self, Networks},
         lan,
         stop_guests::{StopGuestsError, StoppedGuests, stop_guests},
         usage,
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_control::ports::{Observer, Probe};
-use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_model::{network, node::Node, state::ClusterInfo};
 use waifud_storage::{images::Store, owner::Owner};
 
 /// All ways to libvirt. A program that does not call [`Self::libvirt`] is linked without that library.
@@ -60,6 +61,18 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
         member;
     let LocalNode { consensus, gossip, vms, .. } = node;
     let (layout, periodic) = (&Layout::new(&config.node.data_dir), &vms.periodic);
+    // A drill must not take the addresses of the real cluster.
+    if !layout.drill().exists() {
+        let forwards = forwards::Service {
+            me: record.id,
+            gateway: network::gateway(record.subnet),
+            consensus: consensus.clone(),
+            observed: observer.observed(),
+            networks: Networks::new(config, gossip.clone()),
+        };
+        doctor.add_probe(forwards.probe());
+        tracker.spawn(stop.clone().run_until_cancelled_owned(forwards.run(periodic.clone())));
+    }
     let (workload, machine) = Workload::start(
         config,
         layout,

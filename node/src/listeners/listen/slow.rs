@@ -117,7 +117,8 @@ async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
         platform: None,
     };
     let (cas, table) = (tokio::sync::watch::channel(Arc::default()).1, tokio::sync::watch::channel(Arc::default()).1);
-    let tls = acceptor(&config, cas, &node, table, Default::default()).unwrap();
+    let floating = tokio::sync::watch::channel(Arc::default()).1;
+    let tls = acceptor(&config, cas, floating, &node, table, Default::default()).unwrap();
     let https_listener = Https { limits, ..Https::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap() };
     let address = https_listener.listener.local_addr().unwrap();
     tokio::spawn(https_listener.serve(tls, router(), CancellationToken::new()));

@@ -384,6 +384,7 @@ fn record(seed: u8) -> waifud_model::vm::Vm {
         desired: Desired::Running,
         past: None,
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
     };
     create.record([10, 77, 1, seed].into(), Default::default())

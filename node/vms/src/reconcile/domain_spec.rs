@@ -7,7 +7,7 @@ use waifud_hypervisor::{
 };
 use waifud_model::{
     cloud_init::{CloudInit, Datasource},
-    hardware::{DiskBus, GuestOs, Hardware, bridge_mac},
+    hardware::{DiskBus, GuestOs, Hardware},
     host::DeviceSource,
     name::DeviceName,
     node::Arch,
@@ -52,7 +52,10 @@ pub(super) fn smbios(vm: &Vm) -> Smbios {
     let (manufacturer, product, serial) = match vm.spec.cloud_init.datasource {
         _ if hides_datasource(vm) => ("waifud", "waifud VM", String::new()),
         // If the serial number named a seed URL, cloud-init would ignore the seed disk when it sets up the network.
-        Datasource::NoCloud if vm.spec.cloud_init.network_config.is_some() => ("waifud", "waifud VM", String::new()),
+        // Without the cluster's card, it would wait for that URL.
+        Datasource::NoCloud if vm.spec.has_seed_disk() || !vm.spec.hardware.cluster_card => {
+            ("waifud", "waifud VM", String::new())
+        }
         Datasource::NoCloud => ("waifud", "waifud VM", NO_CLOUD.to_owned()),
         // cloud-init requires the serial number and the UUID to be equal and to begin with "ec2". Every VM's id does.
         Datasource::Ec2 => ("waifud", "waifud VM", vm.id.to_string()),
@@ -81,11 +84,16 @@ pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
     *smbios == wanted || (is_older_spelling && smbios.product == wanted.product)
 }
 
+/// Whether a guest was started before it got its first card on a bridge. The documents that it has read are still right.
+pub(super) fn predates_seed(smbios: &Smbios, vm: &Vm) -> bool {
+    vm.spec.generates_network_config() && smbios.serial == NO_CLOUD
+}
+
 /// The network cards of a VM on its host's bridges, in order.
 pub fn cards(vm: &Vm) -> Vec<Card> {
     let cards = (0..).zip(vm.spec.hardware.cards());
     let rate = net_rate(vm);
-    let mac = |number: u8| vm.spec.hardware.macs.of(number.into()).unwrap_or(bridge_mac(vm.mac.last_octets(), number));
+    let mac = |number| vm.spec.hardware.card_mac(vm.mac, number);
     cards.map(|(number, (bridge, vlans))| Card { mac: mac(number), bridge: bridge.clone(), vlans, rate }).collect()
 }
 
@@ -111,6 +119,7 @@ pub(super) fn fixed(vm: &Vm, devices: &BTreeMap<DeviceName, DeviceSource>) -> BT
             ("secure_boot", of.secure_boot.to_string()),
             ("tpm", of.tpm.to_string()),
             ("time_zone", of.time_zone.to_string()),
+            ("cluster_card", of.cluster_card.to_string()),
             ("nested", of.nested.to_string()),
             ("video_memory", of.video_memory.to_string()),
             ("drivers_cd", of.drivers_cd.iter().map(|cd| format!("{}@{}", cd.template, cd.version.short())).collect()),
@@ -136,6 +145,7 @@ impl DomainDefaults {
                 tpm: hardware.tpm,
                 time_zone: hardware.time_zone.clone(),
                 one_socket: hardware.one_socket || windows,
+                lacks_cluster_card: !hardware.cluster_card,
                 nested: hardware.nested,
                 video_memory: hardware.video_memory,
                 disk_limit: disk_limit(vm),

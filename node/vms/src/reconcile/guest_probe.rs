@@ -48,7 +48,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             }
         }
         if patient {
-            shared.statuses.expire_silent();
+            shared.statuses.expire_silent(|vm| shared.executor.reserved.is_used(vm));
             ask_all(&shared).await;
         }
     }

@@ -21,13 +21,20 @@ pub(super) struct Reserved {
     /// Allows one listing at a time; other tasks wait for it and share the result.
     listing: tokio::sync::Mutex<()>,
     vm_addresses: Mutex<BTreeMap<Ipv4Addr, VmId>>,
+    unused: Mutex<BTreeSet<VmId>>,
     /// The addresses of the guests that were on in the last listing, including guests that the cluster does not know.
     running: Mutex<BTreeMap<VmId, Ipv4Addr>>,
 }
 
 impl Reserved {
-    pub(super) fn set_vm_addresses(&self, addresses: BTreeMap<Ipv4Addr, VmId>) {
-        *lock(&self.vm_addresses) = addresses;
+    pub(super) fn set_vms<'a>(&self, vms: impl Iterator<Item = &'a Vm> + Clone) {
+        *lock(&self.vm_addresses) = vms.clone().map(|vm| (vm.ip, vm.id)).collect();
+        *lock(&self.unused) = vms.filter(|vm| !vm.spec.hardware.cluster_card).map(|vm| vm.id).collect();
+    }
+
+    /// Whether the VM has a card for its address.
+    pub(super) fn is_used(&self, vm: VmId) -> bool {
+        !lock(&self.unused).contains(&vm)
     }
 
     pub(super) fn set_running(&self, addresses: BTreeMap<VmId, Ipv4Addr>) {

@@ -50,6 +50,7 @@ pub(crate) fn vm(seed: u8) -> Vm {
         desired: Desired::Running,
         past: None,
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
     };
     create.record(Ipv4Addr::new(10, 77, 1, seed), Timestamp(0))

@@ -201,11 +201,11 @@ impl Statuses {
     }
 
     /// Marks guests that have been silent for too long as unseen, and removes their sightings.
-    pub(super) fn expire_silent(&self) {
+    pub(super) fn expire_silent(&self, has_address: impl Fn(VmId) -> bool) {
         let now = self.clock.now();
         for (vm, status) in lock(&self.vms).iter_mut() {
             let seen = &mut status.observation;
-            if seen.state == VmState::Running && !seen.unseen && status.last_seen.is_lost(now) {
+            if seen.state == VmState::Running && !seen.unseen && status.last_seen.is_lost(now) && has_address(*vm) {
                 tracing::warn!(%vm, "the guest does not answer at its address");
                 seen.seen_by = SeenBySet::NONE;
                 seen.unseen = true;
@@ -366,14 +366,14 @@ mod tests {
         };
         statuses.record_state(vm, VmState::Running, Some(Generation(1)));
         statuses.record_seen(vm, SeenBy::Lease, Some(at(1)));
-        statuses.expire_silent();
+        statuses.expire_silent(|_| true);
         let later = at(4);
-        statuses.expire_silent();
+        statuses.expire_silent(|_| true);
         assert!(statuses.get(vm).unwrap().held().unwrap().contains("does not answer at its address"));
         statuses.record_seen(vm, SeenBy::Lease, Some(Timestamp(60_000)));
         statuses.record_seen(vm, SeenBy::Agent, None);
         statuses.record_seen(vm, SeenBy::Arp, Some(later));
-        statuses.expire_silent();
+        statuses.expire_silent(|_| true);
         let expected = ["running 1 0 - -", "running 1 0 l -", "running 1 0 -u -", "running 1 0 a -"];
         assert_eq!(*lock(&sent.0), expected, "neither an old lease nor an agent proves reachability");
         assert_eq!(statuses.get(vm).unwrap().held(), None);

@@ -141,10 +141,7 @@ impl Supervisor {
                 return;
             }
         };
-        self.shared
-            .executor
-            .reserved
-            .set_vm_addresses(desired.iter().map(|desired| (desired.vm.ip, desired.vm.id)).collect());
+        self.shared.executor.reserved.set_vms(desired.iter().map(|desired| &desired.vm));
         let mut unwanted: BTreeSet<_> = self.tasks.keys().copied().collect();
         for desired in &desired {
             unwanted.remove(&desired.vm.id);

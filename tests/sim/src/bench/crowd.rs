@@ -174,6 +174,7 @@ impl Writer for Creator {
             desired: Desired::Stopped,
             past: None,
             beside_at_most: None,
+            forwards: Vec::new(),
             address: None,
         };
         let actor = Actor::Local { node: self.nodes[0], uid: 0 };

@@ -226,6 +226,7 @@ async fn command(operation: &Operation, access: &NodeAccess, rng: &mut SimRng) -
                 desired,
                 past: None,
                 beside_at_most: None,
+                forwards: Vec::new(),
                 address: None,
             })))
         }

@@ -1,15 +1,38 @@
-//! The calls for the network: subnets, the mesh, and the peers (outside machines that may reach the guests).
+//! The calls for the network: subnets, the mesh, forwards, and the peers (outside machines that may reach the guests).
 
-use super::{Answer, Client, ClientError, IdempotencyKey};
+use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query};
 use crate::{
+    forward::{Forward, ForwardCreate, ForwardCreateQuery},
     net::{Net, NetPeer, NetPeerCreate},
     paths,
 };
-use waifud_model::name::PeerName;
+use waifud_model::{
+    ids::ForwardId,
+    name::{PeerName, VmName},
+};
 
 impl Client {
     pub async fn net(&self) -> Result<Answer<Net>, ClientError> {
         self.get(paths::NET).await
+    }
+
+    /// Lists the forwards by address and port: all, or those that name a VM or its labels.
+    pub async fn forwards(&self, vm: Option<&VmName>) -> Result<Answer<Vec<Forward>>, ClientError> {
+        self.get(with_query(paths::NET_FORWARDS, &Vec::from_iter(vm.map(|vm| ("vm", vm.to_string()))))).await
+    }
+
+    pub async fn add_forward(
+        &self,
+        forward: &ForwardCreate,
+        ForwardCreateQuery { replace, dry_run }: ForwardCreateQuery,
+        key: &IdempotencyKey,
+    ) -> Result<Answer<Forward>, ClientError> {
+        let query = [("replace", replace.to_string()), ("dry_run", dry_run.to_string())];
+        self.post(with_query(paths::NET_FORWARDS, &query), self.json(forward)?, key).await
+    }
+
+    pub async fn delete_forward(&self, id: ForwardId) -> Result<Answer<()>, ClientError> {
+        self.remove(paths::net_forward(id)).await
     }
 
     /// Lists the peers, by name.

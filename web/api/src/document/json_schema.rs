@@ -4,7 +4,8 @@
 //! OpenAPI 3.1 schemas are already JSON Schema. This module only adds `kind` and the root, which describes how a file
 //! can contain documents.
 
-use super::{KINDS, NodeDocument, Size, TemplateDocument, VmDocument};
+use super::{ALL_KINDS, NodeDocument, Size, TemplateDocument, VmDocument};
+use crate::forward::ForwardCreate;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use utoipa::{
@@ -61,22 +62,22 @@ impl ToSchema for Size {
 
 /// The schema of a file for `waifuctl apply`: one document, a list of them, or lists by kind.
 pub fn json_schema() -> Value {
-    let schemas = [VmDocument::schema(), TemplateDocument::schema(), NodeDocument::schema()];
-    let mut parts: Vec<_> = KINDS.map(str::to_owned).into_iter().zip(schemas).collect();
+    let schemas = [VmDocument::schema(), TemplateDocument::schema(), NodeDocument::schema(), ForwardCreate::schema()];
+    let mut parts: Vec<_> = ALL_KINDS.map(str::to_owned).into_iter().zip(schemas).collect();
     VmDocument::schemas(&mut parts);
     TemplateDocument::schemas(&mut parts);
     NodeDocument::schemas(&mut parts);
     // All of these types can be written as JSON. If one could not, the test below would fail.
     let mut defs: Map<String, Value> =
         parts.into_iter().filter_map(|(name, part)| Some((name, serde_json::to_value(part).ok()?))).collect();
-    for kind in KINDS {
+    for kind in ALL_KINDS {
         if let Some(properties) = defs.get_mut(kind).and_then(|part| part.get_mut("properties")?.as_object_mut()) {
             properties.insert("kind".to_owned(), json!({ "const": kind, "description": "The kind of document." }));
         }
     }
     let of = |kind: &str| json!({ "$ref": format!("#/$defs/{kind}") });
-    let document = json!({ "required": ["kind"], "oneOf": KINDS.map(of) });
-    let lists: Map<_, _> = KINDS
+    let document = json!({ "required": ["kind"], "oneOf": ALL_KINDS.map(of) });
+    let lists: Map<_, _> = ALL_KINDS
         .map(|kind| {
             (kind.to_owned(), json!({ "type": "array", "items": of(kind), "description": "Documents of this kind." }))
         })
@@ -86,7 +87,7 @@ pub fn json_schema() -> Value {
     let mut schema = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "waifuctl apply",
-        "description": "The desired state of VMs, templates and node labels.",
+        "description": "The desired state of VMs, templates, node labels and forwards.",
         "oneOf": [
             { "$ref": "#/$defs/document" },
             { "type": "array", "items": { "$ref": "#/$defs/document" } },
@@ -138,7 +139,7 @@ mod tests {
             let pointer = reference.strip_prefix('#').unwrap();
             assert!(schema.pointer(pointer).is_some(), "{reference}");
         }
-        for kind in KINDS {
+        for kind in ALL_KINDS {
             let part = &schema["$defs"][kind];
             assert_eq!(part["additionalProperties"], json!(false), "{kind}");
             assert_eq!(part["properties"]["kind"]["const"], json!(kind));

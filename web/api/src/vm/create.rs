@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     cloud_init::{Datasource, Imds},
+    forward::Ports,
     hardware::CpuModel,
     hardware::{GuestOs, MachineType},
     labels::Labels,
@@ -105,6 +106,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             #[schema(value_type = Vec<String>)]
             pub bridges: Vec<BridgeName>,
+            /// Ports of all hosts that lead to it, such as `8080:80` or `53/udp`.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            #[schema(value_type = Vec<String>)]
+            pub forwards: Vec<Ports>,
             /// Whether to start it immediately; true by default.
             #[serde(default = "VmCreate::default_start")]
             pub start: bool,
@@ -152,6 +157,7 @@ impl VmCreate {
                 cd: None,
                 drivers_cd: None,
                 bridges: Vec::new(),
+                forwards: Vec::new(),
                 start: Self::default_start(),
             } default all
         };
@@ -246,6 +252,6 @@ mod tests {
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `cluster_card`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `forwards`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

@@ -74,12 +74,9 @@ function askForVm(vm) {
   /** @type {Field[]} */
   const choice = vm ? [] : [{ name: "vm", kind: "select", label: "VM", options }];
   const at = { ...AT, hint: `${AT.hint} With one and no ports, the VM gets the whole address.` };
-  askToAdd(`Forward to ${vm?.name ?? "a VM"}`, [...choice, PORTS, at], (values) => {
-    // The API takes a name, which may have passed to another VM since the dialog was opened.
-    const chosen = store.vms.find(({ id }) => id === (vm?.id ?? values.vm));
-    if (!chosen) throw new Error("the VM no longer exists");
-    return forwardRequest({ vm: chosen.name }, values);
-  });
+  askToAdd(`Forward to ${vm?.name ?? "a VM"}`, [...choice, PORTS, at], (values) =>
+    forwardRequest({ vm: vm?.id ?? String(values.vm) }, values),
+  );
 }
 
 function askForLabels() {

@@ -165,6 +165,7 @@ pub(crate) async fn plan(
     }
     let create = CreateVm {
         beside_at_most: None,
+        forwards: Vec::new(),
         address: None,
         id: VmId::from_random(draw(app.random.as_ref())),
         name,
@@ -191,6 +192,9 @@ pub(crate) async fn plan(
     }
     if holder.is_none() && query.to.is_none() && vm.ip != was.ip {
         notes.push(format!("it gets the address {}, because it cannot have {} again", vm.ip, was.ip));
+    }
+    if holder.is_none() {
+        notes.extend(crate::ops::forward::joined_by(app, &vm).await?);
     }
     let moves = holder.as_ref().is_none_or(|(old, _)| old.node != vm.node);
     if moves && needs_new_laptop_files(app, &vm).await? {
@@ -225,7 +229,9 @@ pub(crate) async fn plan(
             _ if moves => "it is cut off the network, and switched off when its libvirt is back; ",
             _ => "it runs until its libvirt is back, and ",
         };
-        notes.push(format!("{renamed} keeps the snapshots; {power}its labels and schedules go to the restored VM"));
+        notes.push(format!(
+            "{renamed} keeps the snapshots; {power}its labels, forwards and schedules go to the restored VM"
+        ));
     }
     planned.create(vm.node, &vm.spec, wishes.starts);
     Ok(Plan { backup, command, vm, node: decision.name, notes })

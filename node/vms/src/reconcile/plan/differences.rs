@@ -243,7 +243,7 @@ fn machine(vm: &Vm, live: &Live, found: &mut Found) {
     if live.disk_bus != wanted.disk_bus {
         found.add(Waiting::Hardware, "disk_bus", live.disk_bus, wanted.disk_bus, why());
     }
-    if live.card_model != wanted.card_model {
+    if live.card_model != wanted.card_model && (wanted.cluster_card || !live.cards.is_empty()) {
         found.add(Waiting::Hardware, "card_model", live.card_model, wanted.card_model, why());
     }
     if live.boot_order != wanted.boot_order {
@@ -302,7 +302,8 @@ fn extras(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
     let has = &live.extras.fixed;
     let wanted = domain_spec::fixed(vm, &seen.devices.sources);
     for field in has.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
-        let [now, wanted] = [has, &wanted].map(|of| of.get(field).map_or("none", String::as_str));
+        let default = if field == "cluster_card" { "true" } else { "none" };
+        let [now, wanted] = [has, &wanted].map(|of| of.get(field).map_or(default, String::as_str));
         if now != wanted {
             found.add(Waiting::Hardware, field, now, wanted, at_start("the guest's hardware is set when it starts"));
         }
@@ -327,8 +328,9 @@ fn extras(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
 }
 
 fn cloud_init(vm: &Vm, live: &Live, found: &mut Found) {
-    let has_seed = vm.spec.cloud_init.network_config.is_some() || domain_spec::answer_file(vm).is_some();
-    if domain_spec::is_same_source(&live.smbios, vm) && live.seed == has_seed {
+    let has_seed = vm.spec.has_seed_disk() || domain_spec::answer_file(vm).is_some();
+    let is_same = domain_spec::is_same_source(&live.smbios, vm) && live.seed == has_seed;
+    if is_same || domain_spec::predates_seed(&live.smbios, vm) {
         return;
     }
     let why = at_start("cloud-init learns its data source from the firmware when the guest starts");

@@ -3,7 +3,7 @@
 use super::user::User;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use waifud_api::vm::VmCreated;
+use waifud_api::{forward::Forward, vm::VmCreated};
 use waifud_model::ids::VmId;
 
 impl User {
@@ -51,7 +51,19 @@ impl User {
             ensure!(self.attach(0, id, "found")?, "the detached disk {disk:x?} cannot be attached: {}", self.refusal);
             self.read(id)?;
         }
+        self.check_forwards()?;
         self.check()
+    }
+
+    /// No forward has outlived its VM, and none has come back to a port that was taken meanwhile.
+    fn check_forwards(&mut self) -> Result<()> {
+        let forwards: Vec<Forward> = self.get("net/forwards")?.context("the forwards cannot be listed")?;
+        for (at, forward) in forwards.iter().enumerate() {
+            ensure!(forward.vm.is_some(), "the forward {} has no VM", forward.opening);
+            let overlaps = |other: &Forward| other.ports.zip(forward.ports).is_some_and(|(a, b)| a.overlaps(b));
+            ensure!(!forwards[..at].iter().any(overlaps), "{} is forwarded twice", forward.opening);
+        }
+        Ok(())
     }
 
     fn unused_name(&mut self) -> String {

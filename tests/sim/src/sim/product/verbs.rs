@@ -16,6 +16,7 @@ use std::time::Duration;
 use waifud_api::{
     backup::{Backup, Restored},
     disk::{HostDisk, HostDisks},
+    forward::Forward,
     vm::{Vm, VmCreated},
 };
 use waifud_model::{digest::Blake3, ids::VmId, size::ByteSize};
@@ -29,7 +30,7 @@ const VMS_MAX: usize = 5;
 pub(super) type Verb = fn(&mut User, VmId) -> Result<()>;
 
 /// The commands about a VM, and how often each is given.
-const VERBS: [(u64, Verb); 24] = [
+const VERBS: [(u64, Verb); 25] = [
     (3, |user, _| user.create()),
     (5, User::switch_power),
     (10, User::take_snapshot),
@@ -53,6 +54,7 @@ const VERBS: [(u64, Verb); 24] = [
     (2, |user, _| user.delete_backup()),
     (8, User::change_schedule),
     (3, User::change_label),
+    (4, User::change_forward),
     (1, |user, _| user.delete_template()),
 ];
 
@@ -423,6 +425,17 @@ impl User {
     fn change_label(&mut self, id: VmId) -> Result<()> {
         let label = self.any(&[Some("prod"), Some("prod"), None])?;
         self.patch(id, &json!({ "labels": { "env": label } })).map(drop)
+    }
+
+    /// Few ports, so that they are often taken, or were those of a deleted VM.
+    fn change_forward(&mut self, id: VmId) -> Result<()> {
+        let ports = self.any(&["80", "80-81", "81:22", "80/udp"])?;
+        let present: Vec<Forward> = self.get("net/forwards")?.unwrap_or_default();
+        if let Some(old) = self.rng.pick(&present).filter(|_| self.rng.permille(300)) {
+            return self.command(&format!("DELETE net/forwards/{}", old.id), &Null, RepeatDeletion).map(drop);
+        }
+        let line = format!("POST net/forwards?replace={}", self.rng.permille(300));
+        self.command(&line, &json!({ "vm": id, "ports": ports }), Repeat).map(drop)
     }
 
     fn delete_template(&mut self) -> Result<()> {

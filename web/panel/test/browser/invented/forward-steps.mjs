@@ -24,11 +24,12 @@ export const forwardSteps = {
       await button(page, "Add a forward…").click();
       await button(dialog(page), target).click();
     };
+    const wiki = cluster.answers["/vms"].find(({ name }) => name === "wiki");
     for (const [target, values, wanted] of [
       [
         "To a VM…",
         { VM: { option: "wiki" }, Ports: "81:80", From: "192.0.2.9" },
-        { vm: "wiki", ports: "81:80", from: ["192.0.2.9/32"] },
+        { vm: wiki.id, ports: "81:80", from: ["192.0.2.9/32"] },
       ],
       ["To VMs by label…", { Labels: "team=ci", Ports: "22" }, { labels: { team: "ci" }, ports: "22" }],
       ["To the panel and the API…", { "Floating address": "192.0.2.41" }, { cluster: true, at: "192.0.2.41" }],

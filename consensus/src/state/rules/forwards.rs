@@ -1,0 +1,166 @@
+//! Rules for forwards. A token with a scope may forward what it lists, and only to its own VMs.
+
+use super::{super::view::View, RuleError, bad, permissions::Permissions, vms};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use waifud_model::{
+    forward::{Forward, ForwardTarget, Grant},
+    ids::ForwardId,
+    labels::Labels,
+    level,
+    reject::Reject,
+    scope::Scope,
+    token::Role,
+    vm::Vm,
+};
+
+/// Each node has rules for every forward in its packet filter.
+const FORWARDS_MAX: usize = 10_000;
+const FROM_MAX: usize = 64;
+
+/// Whether a forward may be added. Returns the one with the same opening, which is equal or to be replaced.
+/// `new_vm` is its target, if that is not recorded yet.
+pub(in crate::state) fn may_add(
+    view: View<'_>,
+    caller: &Permissions,
+    forward: &Forward,
+    replace: bool,
+    new_vm: Option<&Vm>,
+) -> Result<Option<Forward>, RuleError> {
+    if view.level()? < level::FOURTH {
+        bad("forward", "this needs feature level 4")?;
+    }
+    check_values(forward)?;
+    if let Some(vm) = may_manage(view, caller, forward, new_vm)? {
+        vms::is_changeable(&vm, None)?;
+        if !vm.spec.hardware.cluster_card {
+            let name = &vm.name;
+            bad("vm", format!("a forward needs the cluster's card; first: waifuctl set {name} --cluster-card yes"))?;
+        }
+    }
+    forward.at.map_or(Ok(()), |at| can_float(view, at))?;
+    let all = view.forwards()?;
+    let old = all.iter().find(|old| old.opening() == forward.opening());
+    let may_replace = match old.map(|old| may_manage(view, caller, old, new_vm)) {
+        Some(Err(RuleError::Read(error))) => return Err(error.into()),
+        found => found.is_some_and(|allowed| allowed.is_ok()),
+    };
+    let gives_way = |other: &Forward| other == forward || (replace && may_replace && Some(other) == old);
+    if let Some(other) = all.iter().find(|other| other.overlaps(forward) && !gives_way(other)) {
+        let is_replaceable = may_replace && new_vm.is_none();
+        return Err(Reject::ForwardTaken { opening: other.opening(), is_replaceable }.into());
+    }
+    let is_clusters = |other: &&Forward| other.target == ForwardTarget::Cluster;
+    if let Some(other) = all.iter().find(is_clusters).filter(|other| is_clusters(&forward) && Some(*other) != old) {
+        let remove = "waifuctl net forward delete --cluster";
+        bad("cluster", format!("the cluster has the address {} already; first: {remove}", other.opening()))?;
+    }
+    if old.is_none() && all.len() >= FORWARDS_MAX {
+        bad("ports", format!("the cluster has {FORWARDS_MAX} forwards, and no more are possible; use ranges"))?;
+    }
+    Ok(old.cloned())
+}
+
+pub(in crate::state) fn may_delete(view: View<'_>, caller: &Permissions, id: ForwardId) -> Result<Forward, RuleError> {
+    caller.at_least(Role::Operator)?;
+    let forward = view.forwards()?.into_iter().find(|forward| forward.id() == id).ok_or(Reject::NoSuchForward(id))?;
+    match may_manage(view, caller, &forward, None) {
+        Err(RuleError::Reject(Reject::NoSuchVm(_))) => Err(Reject::NoSuchForward(id).into()),
+        allowed => allowed.map(|_| forward),
+    }
+}
+
+/// Whether the caller may add and delete this forward. Returns its VM, if it names one.
+fn may_manage(
+    view: View<'_>,
+    caller: &Permissions,
+    forward: &Forward,
+    new_vm: Option<&Vm>,
+) -> Result<Option<Vm>, RuleError> {
+    caller.at_least(if forward.target == ForwardTarget::Cluster { Role::Admin } else { Role::Operator })?;
+    let vm = match forward.target {
+        ForwardTarget::Vm(id) => {
+            let vm = new_vm.filter(|vm| vm.id == id).cloned().map_or_else(|| vms::find(view, id), Ok)?;
+            let is_visible = caller.scope().is_none_or(|scope| scope.has(&vm.spec.labels));
+            Some(is_visible.then_some(vm).ok_or(Reject::NoSuchVm(id))?)
+        }
+        ForwardTarget::Labels(_) | ForwardTarget::Cluster => None,
+    };
+    if let (Some(scope), ForwardTarget::Labels(labels)) = (caller.scope(), &forward.target)
+        && !scope.has(labels)
+    {
+        let why = format!("the token manages only forwards whose labels include {scope}");
+        return Err(Reject::ForwardNotAllowed(why).into());
+    }
+    is_granted(caller, forward)?;
+    Ok(vm)
+}
+
+/// Refuses ports and addresses that a token with a scope does not list.
+pub(in crate::state) fn is_granted(caller: &Permissions, forward: &Forward) -> Result<(), Reject> {
+    let grants = caller.limits().map(|limits| limits.forwards.clone()).unwrap_or_default();
+    if caller.scope().is_none() || Grant::allow(&grants, forward) {
+        return Ok(());
+    }
+    let listed: Vec<_> = grants.iter().map(Grant::to_string).collect();
+    let listed = if listed.is_empty() { "no ports and no addresses".to_owned() } else { listed.join(", ") };
+    Err(Reject::ForwardNotAllowed(format!("the token cannot forward {}; it lists {listed}", forward.opening())))
+}
+
+/// Refuses labels by which a VM of a token with this scope would join a forward that is not the scope's own.
+pub(super) fn may_join(
+    view: View<'_>,
+    scope: &Scope,
+    before: Option<&Labels>,
+    after: &Labels,
+) -> Result<(), RuleError> {
+    if before == Some(after) {
+        return Ok(());
+    }
+    for forward in view.forwards()? {
+        if let ForwardTarget::Labels(labels) = &forward.target
+            && after.contains_all(labels)
+            && before.is_none_or(|before| !before.contains_all(labels))
+            && !scope.has(labels)
+        {
+            let why = format!("with {}, the VM would get the traffic of a forward outside the scope", forward.target);
+            return Err(Reject::ForwardNotAllowed(why).into());
+        }
+    }
+    Ok(())
+}
+
+fn check_values(forward: &Forward) -> Result<(), Reject> {
+    match (&forward.target, forward.at, forward.ports) {
+        (ForwardTarget::Cluster, None, _) => bad("at", "the cluster needs a floating address"),
+        (_, None, None) => bad("ports", "give ports such as 8080:80, or a floating address to give all of it to a VM"),
+        (ForwardTarget::Labels(_) | ForwardTarget::Cluster, _, None) => {
+            bad("ports", "only a single VM can have a whole address; give ports")
+        }
+        (ForwardTarget::Labels(labels), ..) if labels.is_empty() => bad("labels", "at least one label"),
+        _ if forward.from.len() > FROM_MAX => bad("from", format!("{} given; at most {FROM_MAX}", forward.from.len())),
+        _ => Ok(()),
+    }
+}
+
+fn can_float(view: View<'_>, at: Ipv4Addr) -> Result<(), RuleError> {
+    let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
+    let why = if at.is_loopback() || at.is_link_local() || at.octets()[0] == 0 || at.octets()[0] >= 224 {
+        "is no address of a LAN".to_owned()
+    } else if cluster.cidr.contains(&at) {
+        "is of the VMs' own range; take a free address of the hosts' LAN".to_owned()
+    } else if let Some(node) = view.nodes_brief()?.iter().find(|node| node.advertise.ip().to_canonical() == at) {
+        format!("is the address of {}; take a free one, or none for the addresses of all hosts", node.name)
+    } else {
+        return Ok(());
+    };
+    Ok(bad("at", format!("{at} {why}"))?)
+}
+
+/// Refuses a floating address as that of a node.
+pub(super) fn is_not_floating(view: View<'_>, advertise: SocketAddr) -> Result<(), RuleError> {
+    let ip = advertise.ip().to_canonical();
+    if view.forwards()?.iter().any(|forward| forward.at.map(IpAddr::V4) == Some(ip)) {
+        bad("advertise", format!("{ip} is a floating address of the cluster; a node needs an address of its own"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,212 @@
+//! `net forward`: opens ports of the hosts, or floating addresses, for VMs.
+
+use crate::{
+    complete,
+    context::Context,
+    exit::{self, Failure},
+    output::Select,
+    views::forward::{places, target},
+    wait,
+};
+use ipnet::Ipv4Net;
+use std::{collections::BTreeMap, net::Ipv4Addr, str::FromStr};
+use waifud_api::{
+    client::IdempotencyKey,
+    exit::Exit,
+    forward::{Forward, ForwardCreate, ForwardCreateQuery},
+};
+use waifud_model::{
+    forward::{Ports, network, opening},
+    labels::{Label, Labels},
+    name::VmName,
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Open ports on every host, or on a floating address, that lead to VMs
+    #[command(before_help = "Examples:
+  waifuctl net forward add web-1 8080:80
+  waifuctl net forward add app=dns 53 53/udp --at 192.168.1.53
+  waifuctl net forward add db-1 5432 --from 192.168.1.0/24
+  waifuctl net forward add nas --at 192.168.1.50
+  waifuctl net forward add --cluster --at 192.168.1.10")]
+    Add(Add),
+    /// List the forwards, where they are open, and which VMs are ready
+    #[command(before_help = "Examples:
+  waifuctl net forward list
+  waifuctl net forward list to=web-1 -o wide")]
+    List(Select),
+    /// Delete forwards, and end their connections
+    #[command(
+        before_help = "Examples:
+  waifuctl net forward delete web-1 8080
+  waifuctl net forward delete app=dns --at 192.168.1.53
+  waifuctl net forward delete --cluster",
+        after_help = "Without ports, it deletes all forwards of the VM or the labels; with --at, only those at that address."
+    )]
+    Delete(Which),
+}
+
+/// The arguments that `add` and `delete` share.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Which {
+    /// A VM, or labels such as app=web,env=prod; VMs with these labels share the connections
+    #[arg(value_name = "VM|LABELS", required_unless_present = "cluster", add = complete::vms())]
+    target: Option<Target>,
+    /// 443; 8080:80 for another port in the guest; 53/udp; 5000-5010
+    ports: Vec<Ports>,
+    /// Floating address: a free one of the LAN, which a host then holds. Without ports, all of it is the VM's
+    #[arg(long, value_name = "ADDRESS")]
+    at: Option<Ipv4Addr>,
+    /// The cluster's own floating address, for the panel and the API
+    #[arg(long, conflicts_with_all = ["target", "ports"])]
+    cluster: bool,
+    /// Only show the forwards
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Add {
+    #[command(flatten)]
+    which: Which,
+    /// Network or address that may connect; may be given several times [default: all, but not at a host's global addresses]
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',', value_parser = network)]
+    from: Vec<Ipv4Net>,
+    /// Take the place of a forward with the same address and ports
+    #[arg(long)]
+    replace: bool,
+}
+
+#[derive(Debug, Clone)]
+enum Target {
+    Vm(VmName),
+    Labels(Labels),
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if !text.contains('=') {
+            let order = if text.parse::<Ports>().is_ok() { "; the VM comes before the ports" } else { "" };
+            return text.parse().map(Self::Vm).map_err(|error| format!("{error}{order}"));
+        }
+        let mut labels = BTreeMap::new();
+        for Label { key, value } in text.parse::<Label>().map_err(|error| error.to_string())?.split() {
+            if labels.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
+                return Err(format!("{key} is given with two values, and no VM can have both"));
+            }
+        }
+        labels.try_into().map(Self::Labels).map_err(|error| error.to_string())
+    }
+}
+
+pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Add(args) => add(context, args).await,
+        Command::List(select) => {
+            let forwards = context.value(context.client.forwards(None).await?);
+            if forwards.is_empty() && context.terminal.out {
+                context.hint("There are no forwards yet. To open a port: waifuctl net forward add VM 8080:80");
+            }
+            context.out.list(&select.keep(forwards)?)
+        }
+        Command::Delete(which) => delete(context, which).await,
+    }
+}
+
+async fn add(context: &Context, Add { which, from, replace }: Add) -> Result<(), Failure> {
+    context.out.check::<Forward>()?;
+    let Which { target: to, ports, at, cluster, dry_run } = which;
+    let mut request = ForwardCreate { at, cluster, from: from.into_iter().collect(), ..ForwardCreate::default() };
+    match to {
+        Some(Target::Vm(name)) => request.vm = Some(name),
+        Some(Target::Labels(labels)) => request.labels = Some(labels),
+        None => {}
+    }
+    let all_ports = if ports.is_empty() { vec![None] } else { ports.into_iter().map(Some).collect() };
+    let requests: Vec<_> = all_ports.into_iter().map(|ports| ForwardCreate { ports, ..request.clone() }).collect();
+    let send = async |request, dry_run| {
+        let key = IdempotencyKey::random();
+        let added = context.client.add_forward(request, ForwardCreateQuery { replace, dry_run }, &key);
+        wait::accepted(added).await.map(|answer| context.value(answer))
+    };
+    // A mistake in one of several should open none.
+    for request in requests.iter().filter(|_| requests.len() > 1 && !dry_run) {
+        send(request, true).await?;
+    }
+    let (mut added, mut ends) = (Vec::new(), Vec::new());
+    for request in &requests {
+        match send(request, dry_run).await {
+            Ok(forward) => {
+                report(context, &forward, dry_run);
+                added.push(forward);
+                ends.push(Exit::Done);
+            }
+            Err(failure) => ends.push(exit::report(&failure, context.terminal)),
+        }
+    }
+    if context.out.has_format() {
+        context.out.list(&added)?;
+    }
+    wait::ended(&ends)
+}
+
+fn report(context: &Context, forward: &Forward, dry_run: bool) {
+    let names: Vec<_> = forward.vms.iter().filter(|_| forward.labels.is_some()).map(|vm| vm.name.as_str()).collect();
+    if dry_run {
+        context.hint(&format!("{} would lead to {} {}", forward.opening, target(forward), names.join(" ")));
+    } else {
+        context.progress.done(&format!("{} leads to {}", forward.opening, target(forward)), &names.join(" "));
+    }
+    places(forward).for_each(|place| context.hint(&format!("  {place}")));
+    forward.warnings.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
+}
+
+async fn delete(context: &Context, which: Which) -> Result<(), Failure> {
+    let Which { target: to, ports, at, dry_run, .. } = which;
+    let vm = if let Some(Target::Vm(name)) = &to { Some(name) } else { None };
+    let mut found = context.value(context.client.forwards(vm).await?);
+    found.retain(|forward| match &to {
+        Some(Target::Vm(_)) => forward.vm.is_some(),
+        Some(Target::Labels(labels)) => forward.labels.as_ref() == Some(labels),
+        None => forward.cluster,
+    });
+    let present: Vec<_> = found.iter().map(|forward| forward.opening.clone()).collect();
+    let is_named = |forward: &Forward, ports: &Ports| {
+        forward.ports.is_some_and(|its| (its.outer, its.protocol) == (ports.outer, ports.protocol)) && forward.at == at
+    };
+    if ports.is_empty() {
+        found.retain(|forward| at.is_none() || forward.at == at);
+    } else {
+        found.retain(|forward| ports.iter().any(|ports| is_named(forward, ports)));
+    }
+    let missing = ports.iter().find(|ports| !found.iter().any(|forward| is_named(forward, ports)));
+    if found.is_empty() || missing.is_some() {
+        let opening = opening(at, missing.copied());
+        let present = if present.is_empty() { "none".to_owned() } else { present.join(", ") };
+        let message = format!("{}; this target has {present}", format!("there is no forward {opening}").trim_end());
+        return Err(Failure::ended(
+            Exit::NotFound,
+            message,
+            "waifuctl net forward list; a floating address needs --at",
+        ));
+    }
+    if dry_run {
+        context.hint("would delete these forwards");
+        return context.out.list(&found);
+    }
+    let mut ends = Vec::new();
+    for forward in &found {
+        ends.push(match wait::accepted(context.client.delete_forward(forward.id)).await {
+            Ok(answer) => {
+                context.value(answer);
+                context.progress.done(&format!("{} no longer leads to {}", forward.opening, target(forward)), "");
+                Exit::Done
+            }
+            Err(failure) => exit::report(&failure, context.terminal),
+        });
+    }
+    wait::ended(&ends)
+}

@@ -1,0 +1,55 @@
+//! What commands say about the ways to a VM: its forwards, and its cards in the LAN.
+
+use crate::{
+    context::Context,
+    route,
+    views::forward::{places, target},
+};
+use waifud_api::{client::Endpoint, forward::Forward, vm::Vm};
+use waifud_model::vm::Mac;
+
+/// The most addresses to name for one forward. `net forward list -o wide` has all.
+const PLACES_MAX: usize = 3;
+
+/// Empty if they cannot be listed: older nodes have none, and the command that asks has succeeded.
+async fn forwards(context: &Context, vm: &Vm) -> Vec<Forward> {
+    context.client.forwards(Some(&vm.name)).await.map(|answer| answer.value).unwrap_or_default()
+}
+
+/// Says how a VM can be reached from this machine.
+pub(super) async fn explain(context: &Context, vm: &Vm) {
+    if context.quiet || !vm.hardware.cluster_card {
+        return;
+    }
+    let forwards = forwards(context, vm).await;
+    for place in forwards.iter().flat_map(|forward| places(forward).take(PLACES_MAX)) {
+        context.hint(&format!("{} is reachable at {place}", vm.name));
+    }
+    let is_routed = matches!(context.client.endpoint(), Endpoint::Unix(_)) || route::has_route_to(vm.ip);
+    if forwards.is_empty() && vm.hardware.bridges.is_empty() && context.terminal.err {
+        let who = match is_routed {
+            true => format!("this machine reaches {}, but other computers need a route", vm.ip),
+            false => format!("this machine has no route of its own to {}", vm.ip),
+        };
+        context.hint(&format!("{who}; to open a port:  waifuctl net forward add {} 8080:80", vm.name));
+    }
+}
+
+/// Names the forwards that a copy of `original` joins by its labels.
+pub(super) async fn warn_of_copy(context: &Context, original: &Vm, copy: &str) {
+    for forward in forwards(context, original).await.iter().filter(|forward| forward.labels.is_some()) {
+        let (labels, opening) = (target(forward), &forward.opening);
+        context.hint(&format!("warning: {copy} has {labels}, so it gets connections of the forward {opening}"));
+    }
+}
+
+/// Says what a guest needs for cards that it did not have at its first boot.
+pub(super) fn explain_new_cards(context: &Context, vm: &Vm, had: &[Mac]) {
+    for (mac, bridge) in vm.bridge_macs.iter().zip(&vm.hardware.bridges).filter(|(mac, _)| !had.contains(mac)) {
+        context.hint(&format!(
+            "the card on {bridge} has the MAC address {mac}. If waifuctl ip --lan {} finds no address, the guest does not run \
+             DHCP on it: see \"Configuring a card in the guest\" in network.md",
+            vm.name
+        ));
+    }
+}

@@ -1,0 +1,87 @@
+//! Holds floating addresses on this host's interfaces.
+//!
+//! Each has a lifetime that the daemon renews, so the kernel removes it if the daemon ends or hangs. Its scope is the link,
+//! so the host never chooses it as the source of its own connections, and other nodes never see it as this node's.
+
+use super::{Interfaces, arp};
+use crate::{NetworkError, addresses::index, netlink::Netlink};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressScope, CacheInfo};
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
+
+/// For so long after a change, each call announces the addresses: one packet may be lost, or the last holder may be later.
+const EAGER: Duration = Duration::from_secs(5);
+/// The longest name of an interface or a label.
+const LABEL_MAX: usize = 15;
+
+/// The addresses to hold, each with how long it may outlast the daemon.
+pub type Wanted = BTreeMap<Ipv4Addr, Duration>;
+
+#[derive(Debug, Default)]
+pub struct Floating {
+    /// When each address was last renewed and announced.
+    renewed: BTreeMap<Ipv4Addr, Instant>,
+    eager_until: Option<Instant>,
+}
+
+impl Floating {
+    /// Announces all addresses again, because another node may have held them too.
+    pub fn insist(&mut self) {
+        self.eager_until = Some(Instant::now() + EAGER);
+    }
+
+    /// Holds these addresses and no others. It must be called three times within each lifetime.
+    pub async fn hold(&mut self, host: &Interfaces, wanted: &Wanted) -> Result<(), NetworkError> {
+        let netlink = Netlink::open().map_err(NetworkError::Addresses)?;
+        for (address, message) in host.held.iter().filter(|(address, _)| !wanted.contains_key(address)) {
+            tracing::info!(%address, "giving up a floating address");
+            netlink.address().del(message.clone()).execute().await.map_err(NetworkError::Addresses)?;
+        }
+        self.renewed.retain(|address, _| wanted.contains_key(address) && host.holds(*address));
+        for address in wanted.keys().filter(|address| !host.holds(**address)) {
+            tracing::info!(%address, "taking a floating address");
+            self.insist();
+        }
+        let now = Instant::now();
+        let is_eager = self.eager_until.is_some_and(|until| now < until);
+        let mut due = BTreeMap::<_, Vec<_>>::new();
+        for (&address, lifetime) in wanted {
+            let is_fresh = self.renewed.get(&address).is_some_and(|at| now - *at < *lifetime / 4);
+            let Some(interface) = host.towards(address).filter(|_| is_eager || !is_fresh) else { continue };
+            add(&netlink, interface, address, *lifetime).await.map_err(|source| NetworkError::Address {
+                address,
+                interface: interface.to_owned(),
+                source,
+            })?;
+            self.renewed.insert(address, now);
+            due.entry(interface).or_default().push(address);
+        }
+        for (interface, addresses) in due {
+            arp::announce(interface, addresses).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn add(
+    netlink: &Netlink,
+    interface: &str,
+    address: Ipv4Addr,
+    lifetime: Duration,
+) -> Result<(), rtnetlink::Error> {
+    let mut request = netlink.address().add(index(interface)?, address.into(), 32).replace();
+    let message = request.message_mut();
+    message.header.scope = AddressScope::Link;
+    message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
+    let mut times = CacheInfo::default();
+    times.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(1);
+    times.ifa_preferred = times.ifa_valid;
+    message.attributes.push(AddressAttribute::CacheInfo(times));
+    // The kernel lists it first. Without a label, old programs would take it for the interface's own address.
+    let label = Some(format!("{interface}:w")).filter(|label| label.len() <= LABEL_MAX);
+    message.attributes.extend(label.map(AddressAttribute::Label));
+    request.execute().await
+}

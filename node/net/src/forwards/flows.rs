@@ -1,0 +1,81 @@
+//! Ends the connections that the kernel would go on translating by rules that are gone.
+//!
+//! The kernel remembers each translation while packets keep coming. Without this, a DNS or VPN client would stay with a
+//! stopped VM, and a deleted forward would stay open. The attributes are those of `linux/netfilter/nfnetlink_conntrack.h`.
+
+use super::{MARK, Table};
+use crate::nftables::{Family, ask, attribute};
+use nix::libc::{IPPROTO_TCP, IPPROTO_UDP};
+use rtnetlink::packet_core::{NLA_F_NESTED, NLA_HEADER_SIZE, NLM_F_ACK, NLM_F_DUMP};
+use std::{io, net::Ipv4Addr};
+use waifud_model::forward::Protocol;
+
+/// `NFNL_SUBSYS_CTNETLINK`, in the upper byte of a message's type.
+const CONNTRACK: u16 = 1 << 8;
+const GET: u16 = CONNTRACK | 1;
+const DELETE: u16 = CONNTRACK | 2;
+const ORIGINAL: u16 = 1;
+const REPLY: u16 = 2;
+const CONNECTION_MARK: u16 = 8;
+
+/// One direction of a connection. Protocols without ports have zeros.
+#[derive(Debug, Clone, Copy)]
+struct Direction {
+    protocol: Option<Protocol>,
+    from: (Ipv4Addr, u16),
+    to: (Ipv4Addr, u16),
+}
+
+pub(super) fn end_outdated(table: &Table) -> io::Result<()> {
+    let mut outdated = Vec::new();
+    ask(GET, NLM_F_DUMP, Family::Ipv4 as u8, &[], |flow| {
+        let mark = attribute(flow, CONNECTION_MARK).and_then(|mark| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
+        if let [Some(original), Some(reply)] = [ORIGINAL, REPLY].map(|kind| attribute(flow, kind))
+            && let [Some(sent), Some(answered)] = [original, reply].map(direction)
+            && is_outdated(table, sent, answered.from, mark & MARK != 0)
+        {
+            outdated.push(original.to_vec());
+        }
+    })?;
+    for original in outdated {
+        let length = u16::try_from(original.len() + NLA_HEADER_SIZE).map_err(io::Error::other)?;
+        let request = [&length.to_ne_bytes(), &(ORIGINAL | NLA_F_NESTED).to_ne_bytes(), &original[..]].concat();
+        match ask(DELETE, NLM_F_ACK, Family::Ipv4 as u8, &request, |_| ()) {
+            // It has ended meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            deleted => deleted?,
+        }
+    }
+    Ok(())
+}
+
+fn direction(tuple: &[u8]) -> Option<Direction> {
+    let (addresses, ports) = (attribute(tuple, 1)?, attribute(tuple, 2)?);
+    let address = |kind| <[u8; 4]>::try_from(attribute(addresses, kind)?).ok().map(Ipv4Addr::from);
+    let port = |kind| attribute(ports, kind).and_then(|port| port.try_into().ok()).map_or(0, u16::from_be_bytes);
+    let protocol = match i32::from(*attribute(ports, 1)?.first()?) {
+        IPPROTO_TCP => Some(Protocol::Tcp),
+        IPPROTO_UDP => Some(Protocol::Udp),
+        _ => None,
+    };
+    Some(Direction { protocol, from: (address(1)?, port(2)), to: (address(2)?, port(3)) })
+}
+
+/// `guest` is where the connection leads now. One of TCP stays with a VM that gets no new ones.
+fn is_outdated(table: &Table, sent: Direction, (guest, guest_port): (Ipv4Addr, u16), is_forwarded: bool) -> bool {
+    let (address, port) = sent.to;
+    let is_tcp = sent.protocol == Some(Protocol::Tcp);
+    if is_tcp && !is_forwarded {
+        return false;
+    }
+    let entry = table.entries.iter().find(|entry| {
+        let forward = &entry.forward;
+        let has_port =
+            forward.ports.is_none_or(|ports| Some(ports.protocol) == sent.protocol && ports.outer.contains(port));
+        has_port && (forward.at == Some(address) || (forward.opens(address) && table.hosts.contains(&address)))
+    });
+    let Some(entry) = entry else { return is_forwarded };
+    let guests = if is_tcp { &entry.members } else { &entry.receivers };
+    let wanted_port = entry.forward.ports.map_or(port, |ports| port - ports.outer.first + ports.inner.first);
+    !(guests.contains(&guest) && guest_port == wanted_port && entry.forward.admits(sent.from.0))
+}

@@ -1,0 +1,179 @@
+//! What forwards need to know of this host: its addresses, and the ports on which it listens. Changes nothing.
+
+use crate::{MESH, NetworkError, netlink::Netlink};
+use futures::TryStreamExt as _;
+use ipnet::Ipv4Net;
+use rtnetlink::packet_route::{
+    AddressFamily,
+    address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope},
+};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, BufRead as _, BufReader},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
+use waifud_model::{
+    forward::{Forward, HostNetworks, Protocol, is_neighbour},
+    vm::Mac,
+};
+
+/// How the names of interfaces for guests and containers begin.
+const INSIDE: [&str; 11] =
+    ["virbr", "vnet", "docker", "veth", "tap", "podman", "cni", "flannel", "lxcbr", "lxdbr", "incusbr"];
+
+/// The kernel's lists of sockets, and the state of those that wait for clients: `TCP_LISTEN` and `TCP_CLOSE`.
+const SOCKETS: [(&str, Protocol, &str); 4] = [
+    ("tcp", Protocol::Tcp, "0A"),
+    ("tcp6", Protocol::Tcp, "0A"),
+    ("udp", Protocol::Udp, "07"),
+    ("udp6", Protocol::Udp, "07"),
+];
+
+/// Whether only guests or containers of this host are behind an interface. `bridge` is that of our guests.
+pub fn is_inside(interface: &str, bridge: &str) -> bool {
+    // Docker names the bridge of a network by its id.
+    let is_dockers =
+        interface.strip_prefix("br-").is_some_and(|id| id.len() == 12 && u64::from_str_radix(id, 16).is_ok());
+    interface == bridge || interface == MESH || is_dockers || INSIDE.iter().any(|prefix| interface.starts_with(prefix))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Socket {
+    pub address: Ipv4Addr,
+    pub protocol: Protocol,
+    pub port: u16,
+}
+
+/// An address of this host, on an interface that has a link.
+#[derive(Debug, Clone)]
+pub(super) struct Own {
+    pub(super) interface: String,
+    pub(super) address: Ipv4Net,
+    /// None on a tunnel.
+    pub(super) mac: Option<Mac>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Interfaces {
+    pub(super) own: Vec<Own>,
+    /// The floating addresses that this host holds.
+    pub(super) held: Vec<(Ipv4Addr, AddressMessage)>,
+}
+
+impl Interfaces {
+    /// Leaves out loopback, and the interfaces that are [inside](is_inside).
+    pub async fn read(bridge: &str) -> Result<Self, NetworkError> {
+        let netlink = Netlink::open().map_err(NetworkError::Addresses)?;
+        let all: Vec<_> = netlink.address().get().execute().try_collect().await.map_err(NetworkError::Addresses)?;
+        let mut found = Self::default();
+        for message in all.into_iter().filter(|message| message.header.family == AddressFamily::Inet) {
+            let header = &message.header;
+            let ip = message.attributes.iter().find_map(|attribute| match attribute {
+                AddressAttribute::Local(IpAddr::V4(ip)) if !ip.is_loopback() && !ip.is_link_local() => Some(*ip),
+                _ => None,
+            });
+            let (Some(ip), Ok(name)) = (ip, nix::net::if_::if_indextoname(header.index)) else { continue };
+            let interface = name.to_string_lossy().into_owned();
+            let setting = |name| fs::read_to_string(format!("/sys/class/net/{interface}/{name}")).unwrap_or_default();
+            let expires = !header.flags.contains(AddressHeaderFlags::Permanent);
+            if header.prefix_len == 32 && header.scope == AddressScope::Link && expires {
+                found.held.push((ip, message));
+            } else if !is_inside(&interface, bridge) && setting("carrier").trim() == "1" {
+                let mac = setting("address").trim().parse().ok().filter(|mac| *mac != Mac([0; 6]));
+                let address = Ipv4Net::new(ip, header.prefix_len).unwrap_or(ip.into());
+                found.own.push(Own { interface, address, mac });
+            }
+        }
+        Ok(found)
+    }
+
+    /// A tunnel cannot hold a floating address, so its addresses are reported without their networks.
+    pub fn networks(&self, api_port: Option<u16>) -> HostNetworks {
+        let address = |own: &Own| if own.mac.is_some() { own.address } else { own.address.addr().into() };
+        let macs: BTreeSet<_> = self.own.iter().filter_map(|own| own.mac).collect();
+        HostNetworks { addresses: self.own.iter().map(address).collect(), macs: macs.into_iter().collect(), api_port }
+    }
+
+    /// The interface that can hold a floating address.
+    pub fn towards(&self, floating: Ipv4Addr) -> Option<&str> {
+        let own = self.own.iter().find(|own| own.mac.is_some() && is_neighbour(own.address, floating));
+        own.map(|own| own.interface.as_str())
+    }
+
+    pub fn holds(&self, floating: Ipv4Addr) -> bool {
+        self.held.iter().any(|(held, _)| *held == floating)
+    }
+
+    /// The sockets that wait for clients at these addresses. It blocks for some milliseconds.
+    pub fn listening(&self) -> io::Result<BTreeSet<Socket>> {
+        let mut found = BTreeSet::new();
+        for (file, protocol, waiting) in SOCKETS {
+            let file = match File::open(format!("/proc/net/{file}")) {
+                // The kernel has no IPv6.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                opened => opened?,
+            };
+            for line in BufReader::new(file).lines().skip(1) {
+                match bound(&line?, waiting) {
+                    Some((bound, port)) => {
+                        let own = self.own.iter().map(|own| own.address.addr());
+                        let covered = own.filter(|own| bound.is_unspecified() || bound == *own);
+                        found.extend(covered.map(|address| Socket { address, protocol, port }));
+                    }
+                    // The kernel lists listening sockets first, and a busy host has many others.
+                    None if protocol == Protocol::Tcp => break,
+                    None => {}
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Socket {
+    pub fn is_taken_by(&self, forward: &Forward) -> bool {
+        let has_port =
+            forward.ports.is_some_and(|ports| ports.protocol == self.protocol && ports.outer.contains(self.port));
+        has_port && forward.opens(self.address)
+    }
+}
+
+/// The address and port in a line of `/proc/net/tcp`, if its socket has this state. Addresses are words in the CPU's order.
+fn bound(line: &str, state: &str) -> Option<(IpAddr, u16)> {
+    let mut columns = line.split_whitespace();
+    let (address, port) = columns.nth(1).filter(|_| columns.nth(1) == Some(state))?.split_once(':')?;
+    let word = |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let address = match <[u8; 16]>::try_from(&bytes[..]) {
+        Ok(long) => Ipv6Addr::from(long).to_canonical(),
+        Err(_) => <[u8; 4]>::try_from(&bytes[..]).ok()?.into(),
+    };
+    Some((address, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, UdpSocket};
+
+    #[test]
+    fn sockets_count_at_their_own_or_at_all_addresses() {
+        let own = Ipv4Addr::new(127, 0, 0, 2);
+        let interfaces = Interfaces {
+            own: vec![Own { interface: "lo".to_owned(), address: own.into(), mac: None }],
+            held: Vec::new(),
+        };
+        let listeners = ["127.0.0.2:0", "[::ffff:127.0.0.2]:0", "127.0.0.3:0"].map(|at| TcpListener::bind(at).unwrap());
+        let udp = UdpSocket::bind("0.0.0.0:0").unwrap();
+        let found = interfaces.listening().unwrap();
+        let has = |protocol, port| found.contains(&Socket { address: own, protocol, port });
+        assert_eq!(listeners.map(|one| has(Protocol::Tcp, one.local_addr().unwrap().port())), [true, true, false]);
+        assert!(has(Protocol::Udp, udp.local_addr().unwrap().port()));
+    }
+
+    #[test]
+    fn only_bridges_with_dockers_names_are_inside() {
+        assert_eq!(["br-0123456789ab", "br-lan", "br0"].map(|name| is_inside(name, "waifubr0")), [true, false, false]);
+    }
+}

@@ -1,0 +1,93 @@
+//! Forwards on this host: a table of the packet filter that translates their connections, and the floating addresses.
+//!
+//! ```text
+//!   LAN, this host ──► an address of this host ─┬─ judge: mark or refuse ─► translate ─► a guest here, or the mesh
+//!   a guest here ────► an address of any host ──┘
+//! ```
+//!
+//! A guest's connection is translated on its own node. So it never arrives at another node, where it could reach a service
+//! or pass for that node. The table is apart from the [`firewall`](super::firewall), because it changes often and must not
+//! wait for libvirt; the firewall lets connections with [`MARK`] pass. The table stays when the daemon stops.
+
+mod arp;
+mod floating;
+mod flows;
+mod host;
+mod rules;
+
+pub use arp::answering;
+pub use floating::{Floating, Wanted};
+pub use host::{Interfaces, Socket, is_inside};
+
+use super::{
+    NetworkError,
+    firewall::nft,
+    nftables::{self, Family, Rule},
+};
+use std::{collections::BTreeSet, net::Ipv4Addr};
+use waifud_model::forward::Forward;
+
+const TABLE: &str = "waifud-forwards";
+
+/// The bit in the marks of forwarded connections. Tailscale, Docker and Kubernetes use lower ones.
+pub(super) const MARK: u32 = 1 << 28;
+
+/// Everything that the rules are made from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Table {
+    pub bridge: String,
+    pub gateway: Ipv4Addr,
+    /// The addresses of all hosts.
+    pub hosts: BTreeSet<Ipv4Addr>,
+    /// The sockets of this host whose ports a forward would take.
+    pub kept: BTreeSet<Socket>,
+    /// The guests that would answer a client's own address through their cards in the LAN.
+    pub in_lan: BTreeSet<Ipv4Addr>,
+    pub entries: Vec<Entry>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    pub forward: Forward,
+    /// The addresses of all its VMs.
+    pub members: Vec<Ipv4Addr>,
+    /// Those that get new connections.
+    pub receivers: Vec<Ipv4Addr>,
+    /// The one that its floating address follows.
+    pub leader: Option<Ipv4Addr>,
+    /// This host's interface in the network of that address.
+    pub interface: Option<String>,
+}
+
+/// Keeps the kernel's table as it is wanted.
+#[derive(Debug, Default)]
+pub struct Filter {
+    written: Option<(Table, Vec<Rule>)>,
+    /// The generation of the packet filter at which the rules were last seen.
+    seen: u32,
+}
+
+impl Filter {
+    /// Writes the table if it has changed or another program has removed it. Otherwise this costs one system call.
+    pub async fn ensure(&mut self, table: &Table) -> Result<(), NetworkError> {
+        let unreadable = |source| NetworkError::Unreadable { source };
+        let generation = nftables::generation().map_err(unreadable)?;
+        let written = self.written.as_ref().filter(|(written, _)| written == table);
+        if written.is_some() && generation == self.seen {
+            return Ok(());
+        }
+        let rules = || nftables::rules(Family::Ipv4, TABLE).map_err(unreadable);
+        let present = rules()?;
+        let is_right = written.map_or(table.entries.is_empty() && present.is_empty(), |(_, rules)| *rules == present);
+        if !is_right {
+            self.written = None;
+            nft(&["-f", "-"], &rules::render(table)).await?;
+            let wanted = table.clone();
+            let ended = waifud_tasks::spawn_blocking(move || flows::end_outdated(&wanted)).await;
+            ended.map_err(std::io::Error::other).flatten().map_err(NetworkError::Connections)?;
+        }
+        self.seen = nftables::generation().map_err(unreadable)?;
+        self.written = Some((table.clone(), rules()?));
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! What is in the way of forwards on this host: for one that a user adds, and for the doctor.
+
+use super::{Service, kept, listening};
+use futures::future::try_join_all;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::causes::chain;
+use waifud_control::{forwards::Forwards, ports::Probe};
+use waifud_macros::async_trait;
+use waifud_model::{forward::Forward, vm::Mac};
+use waifud_net::forwards::{Interfaces, Socket, answering};
+use waifud_tasks::RoundError;
+
+/// What uses the ports or the floating address of a forward. `hosts` are the MAC addresses of all hosts.
+pub(crate) async fn obstacle(bridge: &str, forward: &Forward, hosts: &[Mac]) -> Result<Option<String>, RoundError> {
+    let host = Interfaces::read(bridge).await?;
+    Ok(match forward.at {
+        Some(at) => strangers(&host, [at], hosts).await?.pop(),
+        None => listening(&host).await?.iter().find(|socket| socket.is_taken_by(forward)).map(listens),
+    })
+}
+
+fn listens(Socket { address, protocol, port }: &Socket) -> String {
+    format!("listens on {port}/{protocol} at {address}")
+}
+
+/// A sentence for each of these addresses that a machine other than the hosts answers for.
+async fn strangers(
+    host: &Interfaces,
+    addresses: impl IntoIterator<Item = Ipv4Addr>,
+    hosts: &[Mac],
+) -> Result<Vec<String>, RoundError> {
+    let mut by_interface = BTreeMap::<_, Vec<_>>::new();
+    for (interface, address) in addresses.into_iter().filter_map(|address| Some((host.towards(address)?, address))) {
+        by_interface.entry(interface).or_default().push(address);
+    }
+    let asked = by_interface.into_iter().map(|(interface, addresses)| answering(interface, addresses, hosts.to_vec()));
+    let found = try_join_all(asked).await?.into_iter().flatten();
+    Ok(found
+        .map(|(address, mac)| format!("another machine answers for {address}, with the MAC address {mac}"))
+        .collect())
+}
+
+#[async_trait]
+impl Probe for Service {
+    fn topic(&self) -> &'static str {
+        "forwards"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let found = self.examine().await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, chain(&*error))]);
+        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+    }
+}
+
+impl Service {
+    async fn examine(&self) -> Result<Vec<Finding>, RoundError> {
+        let forwards = self.consensus.read(Forwards::read).await?;
+        if forwards.all.is_empty() {
+            return Ok(Vec::new());
+        }
+        let observed = self.observed.borrow().clone();
+        let host = Interfaces::read(&self.networks.bridge).await?;
+        let floating: BTreeSet<_> = forwards.all.iter().filter_map(|one| one.forward.at).collect();
+        let mut found = Vec::new();
+        for socket in kept(&forwards, &listening(&host).await?) {
+            let seen = format!("a program of this host {}, which is forwarded", listens(&socket));
+            let remedy = "give the program or the forward another port; ss -lntup names the program";
+            found.push(Finding::warning(
+                Check::Other,
+                seen,
+                "clients reach that program there, and not the VM",
+                remedy,
+            ));
+        }
+        let held = floating.iter().copied().filter(|at| host.holds(*at));
+        for seen in strangers(&host, held, &observed.macs_of_hosts()).await? {
+            let remedy = "give that machine another address, and take this one out of the router's DHCP range";
+            found.push(Finding::wrong(
+                Check::Other,
+                seen,
+                "clients reach that machine or the forward by chance",
+                remedy,
+            ));
+        }
+        // One host is enough to say it.
+        if forwards.hosts.iter().find(|(id, _)| observed.alive(*id).is_some()).is_some_and(|(id, _)| *id == self.me) {
+            let holders = forwards.holders(&observed);
+            for at in floating.iter().filter(|at| !holders.contains_key(at)) {
+                let seen = format!("no live host can hold the floating address {at}");
+                let remedy = "start a host in that network; for the cluster's address, also check its [api] listen";
+                found.push(Finding::wrong(Check::Other, seen, "nothing answers there", remedy));
+            }
+        }
+        if found.is_empty() {
+            found.push(Finding::well(Check::Other, "nothing else uses the ports and the addresses of the forwards"));
+        }
+        Ok(found)
+    }
+}
