@@ -39,6 +39,7 @@ use std::{
 use waifud_model::{
     command::{Actor, Command, Envelope, Origin, RequestKey},
     digest::Blake3,
+    forward::Forward,
     ids::{NodeId, VmId},
     name::VmName,
     node::Node,
@@ -90,6 +91,7 @@ pub struct StateCopy {
     pub history: u64,
     pub vms: BTreeMap<VmId, VmName>,
     pub tokens: Vec<ApiToken>,
+    pub forwards: Vec<Forward>,
     pub voters: BTreeSet<NodeId>,
     pub nodes: Vec<Node>,
     /// The cluster that the copy belongs to; none before the cluster exists.
@@ -173,16 +175,17 @@ impl OpenFiles {
         let read = |db: &mut rusqlite::Connection| {
             let view = View::new(db);
             let vms = view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect();
-            Ok::<_, ReadError>((view.nodes()?, view.cluster()?, vms, view.api_tokens()?))
+            Ok::<_, ReadError>((view.nodes()?, view.cluster()?, vms, view.api_tokens()?, view.forwards()?))
         };
         let last = last.max(progress.last);
-        let (nodes, cluster, vms, tokens) = self.state.read(read).await.map_err(storage)?;
+        let (nodes, cluster, vms, tokens, forwards) = self.state.read(read).await.map_err(storage)?;
         Ok(StateCopy {
             applied: *self.state.watch().borrow(),
             last: last.map_or(0, |id| id.index()),
             history: last.map_or(0, |id| epoch(id.committed_leader_id().term)),
             vms,
             tokens,
+            forwards,
             voters: progress.membership.membership().voter_ids().collect(),
             nodes,
             cluster,

@@ -91,7 +91,14 @@ impl Forwards {
             let up = vms.filter(|vm| able.iter().any(|(id, seen)| *id == vm.node && is_up(vm, seen)));
             let follows = up.min_by_key(|vm| (vm.created_at, vm.id)).cloned();
             let oldest = able.iter().min_by_key(|(id, seen)| (seen.since, *id))?.0;
-            Some((at, Holder { node: follows.as_ref().map_or(oldest, |vm| vm.node), follows }))
+            let is_silent = |vm: &Arc<Vm>| {
+                let can_hold = |own: &HostNetworks| own.can_hold(at);
+                let owner = observed.seen(vm.node).filter(|owner| !owner.alive && is_up(vm, owner));
+                owner.and_then(|owner| owner.networks.as_ref()).is_some_and(can_hold)
+            };
+            let is_served = forwards.iter().any(|one| !one.on_live_nodes(observed, is_up).is_empty());
+            let can_wait = !is_served && forwards.iter().flat_map(|one| &one.vms).any(is_silent);
+            Some((at, Holder { node: follows.as_ref().map_or(oldest, |vm| vm.node), follows, can_wait }))
         };
         by_address.into_iter().filter_map(holder).collect()
     }
@@ -109,6 +116,8 @@ pub struct Holder {
     pub node: NodeId,
     /// The VM because of which it is there.
     pub follows: Option<Arc<Vm>>,
+    /// Its only VMs are on a silent host. If that just restarts waifud, it still serves them, and no other host may reach them.
+    pub can_wait: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

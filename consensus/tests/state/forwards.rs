@@ -9,6 +9,7 @@ use waifud_model::{
     labels::LabelPatch,
     level,
     limits::TokenLimits,
+    storage::{Lead, StorageCommand},
     token::{ApiToken, Role},
 };
 
@@ -208,6 +209,21 @@ fn forwards_go_and_come_back_with_their_vm() {
 }
 
 #[test]
+fn adopted_vm_gets_the_forwards_of_the_one_that_it_has_replaced() {
+    let (mut newer, mut older) = (bench(), bench());
+    let record = |bench: &Bench, n| bench.view().vm(vm_id(n)).unwrap().unwrap();
+    newer.done(Command::Backup(crate::backups::restore(&record(&newer, 0), 2, 0, Some(0))));
+    older.done(add("0 80"));
+    for n in [0, 2] {
+        older.by(Actor::Node(node_id(0)), crate::ahead::report(record(&newer, n), Lead::Disks)).unwrap();
+    }
+    for n in [0, 2] {
+        older.done(Command::Storage(StorageCommand::Adopt(vm_id(n))));
+    }
+    has(&older, &["2 80"]);
+}
+
+#[test]
 fn forward_needs_the_clusters_card() {
     let mut bench = bench();
     let mut create = vm(2, 1);
@@ -216,11 +232,16 @@ fn forward_needs_the_clusters_card() {
     assert_eq!(Command::CreateVm(create.clone().into()).level(), level::FOURTH);
     let mut for_ec2 = create.clone();
     for_ec2.spec.cloud_init.datasource = waifud_model::cloud_init::Datasource::Ec2;
-    let commands = [Command::CreateVm(for_ec2.into()), Command::CreateVm(create.into()), add("2 80")];
+    let change = Box::new(VmChange { cluster_card: Some(false), ..VmChange::default() });
+    let without_card = Command::ChangeVm { vm: vm_id(0), change, expect: None };
+    let commands =
+        [Command::CreateVm(for_ec2.into()), Command::CreateVm(create.into()), add("2 80"), add("0 80"), without_card];
     expect![[r#"
         cluster_card: the datasource ec2 needs the cluster's card; no_cloud does not
         done
         vm: a forward needs the cluster's card; first: waifuctl set vm2 --cluster-card yes
+        done
+        cluster_card: its forwards need that card; first: waifuctl net forward delete vm0
     "#]]
     .assert_eq(&outcomes(&mut bench, &local(), commands));
 }

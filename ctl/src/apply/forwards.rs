@@ -10,6 +10,7 @@ use crate::{context::Context, exit::Failure, views::forward::requested_target};
 use std::collections::BTreeMap;
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
+    exit::Exit,
     forward::{ForwardCreate, ForwardCreateQuery},
 };
 use waifud_model::name::VmName;
@@ -26,13 +27,21 @@ pub(super) async fn steps(
     let present = context.value(context.client.forwards(None).await?);
     let present: BTreeMap<_, _> = present.iter().map(|forward| (forward.opening.as_str(), forward.request())).collect();
     let mut steps = Vec::new();
+    let mut earlier = BTreeMap::<_, Vec<ForwardCreate>>::new();
     for WantedForward { document: request, .. } in wanted {
+        let at_address = earlier.entry(request.at).or_default();
+        let overlaps = |other: &&ForwardCreate| other.ports.zip(request.ports).is_none_or(|(a, b)| a.overlaps(b));
+        let overlapped = at_address.iter().find(overlaps).map(ForwardCreate::opening);
+        at_address.push(request.clone());
         let object = Object { kind: "forward", name: request.opening() };
         let old = present.get(object.name.as_str());
         let fields = old.map(|old| differences(old, &request)).unwrap_or_default();
         let trial = ForwardCreateQuery { replace: true, dry_run: true };
         let (action, notes) = if old == Some(&request) {
             (Action::Unchanged, Vec::new())
+        } else if let Some(other) = overlapped {
+            let why = vec![format!("it overlaps the forward {other} of these files")];
+            (Action::Cannot { fields, why, exit: Exit::Usage }, Vec::new())
         } else if request.vm.as_ref().is_some_and(&is_coming) {
             (Action::Forward { request, fields }, vec!["it is checked after the step for its VM".to_owned()])
         } else {

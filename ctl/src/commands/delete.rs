@@ -74,6 +74,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         }
     }
     list_snapshots(context, &vms).await;
+    super::reach::list_going(context, &vms).await;
     for vm in &vms {
         user_disks::before_delete(context, vm, args.disks).await;
     }

@@ -5,7 +5,7 @@ use crate::{
     context::Context,
     exit::{self, Failure},
     output::Select,
-    views::forward::{places, target},
+    views::forward::{arguments, places, target},
     wait,
 };
 use ipnet::Ipv4Net;
@@ -16,7 +16,7 @@ use waifud_api::{
     forward::{Forward, ForwardCreate, ForwardCreateQuery},
 };
 use waifud_model::{
-    forward::{Ports, network, opening},
+    forward::{Ports, network},
     labels::{Label, Labels},
     name::VmName,
 };
@@ -34,7 +34,7 @@ pub(crate) enum Command {
     /// List the forwards, where they are open, and which VMs are ready
     #[command(before_help = "Examples:
   waifuctl net forward list
-  waifuctl net forward list to=web-1 -o wide")]
+  waifuctl net forward list web-1 -o wide")]
     List(Select),
     /// Delete forwards, and end their connections
     #[command(
@@ -119,6 +119,10 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
 async fn add(context: &Context, Add { which, from, replace }: Add) -> Result<(), Failure> {
     context.out.check::<Forward>()?;
     let Which { target: to, ports, at, cluster, dry_run } = which;
+    let overlaps = |(number, one): &(usize, &Ports)| ports[..*number].iter().any(|earlier| earlier.overlaps(**one));
+    if let Some((_, twice)) = ports.iter().enumerate().find(overlaps) {
+        return Err(Failure::Usage(format!("{}/{} is given twice", twice.outer, twice.protocol)));
+    }
     let mut request = ForwardCreate { at, cluster, from: from.into_iter().collect(), ..ForwardCreate::default() };
     match to {
         Some(Target::Vm(name)) => request.vm = Some(name),
@@ -155,10 +159,14 @@ async fn add(context: &Context, Add { which, from, replace }: Add) -> Result<(),
 
 fn report(context: &Context, forward: &Forward, dry_run: bool) {
     let names: Vec<_> = forward.vms.iter().filter(|_| forward.labels.is_some()).map(|vm| vm.name.as_str()).collect();
+    let port =
+        forward.ports.filter(|ports| ports.inner != ports.outer).map(|ports| format!("port {} of ", ports.inner));
+    let to = format!("to {}{}", port.unwrap_or_default(), target(forward));
     if dry_run {
-        context.hint(&format!("{} would lead to {} {}", forward.opening, target(forward), names.join(" ")));
+        let names = if names.is_empty() { String::new() } else { format!(": {}", names.join(" ")) };
+        context.hint(&format!("{} would lead {to}{names}", forward.opening));
     } else {
-        context.progress.done(&format!("{} leads to {}", forward.opening, target(forward)), &names.join(" "));
+        context.progress.done(&format!("{} leads {to}", forward.opening), &names.join(" "));
     }
     places(forward).for_each(|place| context.hint(&format!("  {place}")));
     forward.warnings.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
@@ -167,15 +175,29 @@ fn report(context: &Context, forward: &Forward, dry_run: bool) {
 async fn delete(context: &Context, which: Which) -> Result<(), Failure> {
     let Which { target: to, ports, at, dry_run, .. } = which;
     let vm = if let Some(Target::Vm(name)) = &to { Some(name) } else { None };
-    let mut found = context.value(context.client.forwards(vm).await?);
+    let mut found = match context.client.forwards(vm).await {
+        Ok(answer) => context.value(answer),
+        Err(error) if wait::is_missing(&error) && vm.is_some_and(|vm| vm.as_str().parse::<Ports>().is_ok()) => {
+            return Err(Failure::Usage("the VM comes before the ports: waifuctl net forward delete VM PORTS".into()));
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let by_labels = found.iter().find(|forward| vm.is_some() && forward.labels.is_some());
+    let hint = by_labels.map_or_else(
+        || "waifuctl net forward list; a floating address needs --at".to_owned(),
+        |shared| {
+            format!("a forward to labels is deleted by those: waifuctl net forward delete {} PORTS", target(shared))
+        },
+    );
     found.retain(|forward| match &to {
         Some(Target::Vm(_)) => forward.vm.is_some(),
         Some(Target::Labels(labels)) => forward.labels.as_ref() == Some(labels),
         None => forward.cluster,
     });
-    let present: Vec<_> = found.iter().map(|forward| forward.opening.clone()).collect();
+    let present: Vec<_> = found.iter().map(arguments).collect();
     let is_named = |forward: &Forward, ports: &Ports| {
-        forward.ports.is_some_and(|its| (its.outer, its.protocol) == (ports.outer, ports.protocol)) && forward.at == at
+        let by_outer = |its: Ports| Ports { inner: its.outer, ..its } == *ports;
+        forward.ports.is_some_and(|its| its == *ports || by_outer(its)) && forward.at == at
     };
     if ports.is_empty() {
         found.retain(|forward| at.is_none() || forward.at == at);
@@ -184,14 +206,11 @@ async fn delete(context: &Context, which: Which) -> Result<(), Failure> {
     }
     let missing = ports.iter().find(|ports| !found.iter().any(|forward| is_named(forward, ports)));
     if found.is_empty() || missing.is_some() {
-        let opening = opening(at, missing.copied());
-        let present = if present.is_empty() { "none".to_owned() } else { present.join(", ") };
+        let at = at.map(|at| format!("--at {at}"));
+        let opening = Vec::from_iter(missing.map(Ports::to_string).into_iter().chain(at)).join(" ");
+        let present = if present.is_empty() { "none".to_owned() } else { present.join("; ") };
         let message = format!("{}; this target has {present}", format!("there is no forward {opening}").trim_end());
-        return Err(Failure::ended(
-            Exit::NotFound,
-            message,
-            "waifuctl net forward list; a floating address needs --at",
-        ));
+        return Err(Failure::ended(Exit::NotFound, message, hint));
     }
     if dry_run {
         context.hint("would delete these forwards");

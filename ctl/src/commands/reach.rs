@@ -3,10 +3,10 @@
 use crate::{
     context::Context,
     route,
-    views::forward::{places, target},
+    views::forward::{arguments, places, target},
 };
 use waifud_api::{client::Endpoint, forward::Forward, vm::Vm};
-use waifud_model::vm::Mac;
+use waifud_model::{observed::VmState, vm::Mac};
 
 /// The most addresses to name for one forward. `net forward list -o wide` has all.
 const PLACES_MAX: usize = 3;
@@ -18,12 +18,16 @@ async fn forwards(context: &Context, vm: &Vm) -> Vec<Forward> {
 
 /// Says how a VM can be reached from this machine.
 pub(super) async fn explain(context: &Context, vm: &Vm) {
+    if !vm.hardware.cluster_card && vm.hardware.bridges.is_empty() {
+        context.hint(&format!("{0} has no network card; to give it one:  waifuctl set {0} --bridge BRIDGE", vm.name));
+    }
     if context.quiet || !vm.hardware.cluster_card {
         return;
     }
+    let when = if vm.status.state == VmState::Running { "" } else { "when it runs, " };
     let forwards = forwards(context, vm).await;
     for place in forwards.iter().flat_map(|forward| places(forward).take(PLACES_MAX)) {
-        context.hint(&format!("{} is reachable at {place}", vm.name));
+        context.hint(&format!("{when}{} is reachable at {place}", vm.name));
     }
     let is_routed = matches!(context.client.endpoint(), Endpoint::Unix(_)) || route::has_route_to(vm.ip);
     if forwards.is_empty() && vm.hardware.bridges.is_empty() && context.terminal.err {
@@ -32,6 +36,20 @@ pub(super) async fn explain(context: &Context, vm: &Vm) {
             false => format!("this machine has no route of its own to {}", vm.ip),
         };
         context.hint(&format!("{who}; to open a port:  waifuctl net forward add {} 8080:80", vm.name));
+    }
+}
+
+/// Names the forwards that are deleted with these VMs.
+pub(super) async fn list_going(context: &Context, vms: &[Vm]) {
+    if vms.is_empty() {
+        return;
+    }
+    let all = context.client.forwards(None).await.map(|answer| answer.value).unwrap_or_default();
+    for vm in vms {
+        let own = Vec::from_iter(all.iter().filter(|forward| forward.vm.as_ref() == Some(&vm.name)).map(arguments));
+        if !own.is_empty() {
+            context.hint(&format!("these forwards go with {}: {}", vm.name, own.join("; ")));
+        }
     }
 }
 

@@ -52,6 +52,8 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         context.out.one(&vm, |style| details(&vm, style))?;
         if !context.out.has_format() {
             super::user_disks::show(context, &vm).await;
+        }
+        if !context.out.has_format() || context.out.is_table_on_terminal() {
             super::reach::explain(context, &vm).await;
         }
         return Ok(());
@@ -91,11 +93,11 @@ pub(crate) async fn ip(context: &Context, args: &IpArgs) -> Result<(), Failure> 
     let lan = &vm.status.lan_addresses;
     let Some(&ip) = (if args.lan { lan.first() } else { Some(&vm.ip.into()) }) else {
         let message = format!("{} has not been seen with an address on a bridge", vm.name);
-        return Err(Failure::ended(
-            Exit::NotFound,
-            message,
-            "it appears within seconds of the guest's first packets there",
-        ));
+        let hint = match vm.hardware.bridges.is_empty() {
+            true => format!("it has no card there; to add one: waifuctl set {} --bridge BRIDGE", vm.name),
+            false => "it appears within seconds of the guest's first packets there".to_owned(),
+        };
+        return Err(Failure::ended(Exit::NotFound, message, hint));
     };
     if context.terminal.out && !args.lan && !lan.is_empty() {
         context

@@ -7,7 +7,7 @@ use waifud_model::forward::Protocol;
 impl Row for Forward {
     const COLUMNS: &'static [Column] = &[
         Column::text("OPEN"),
-        Column::text("TO"),
+        Column::text("VM"),
         Column::text("PORT"),
         Column::text("FROM"),
         Column::text("HOLDER"),
@@ -57,6 +57,13 @@ pub(crate) fn requested_target(request: &ForwardCreate) -> String {
         (_, Some(labels)) => Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}"))).join(","),
         _ => "the cluster".to_owned(),
     }
+}
+
+/// What follows the target in the `net forward add` that makes it.
+pub(crate) fn arguments(forward: &Forward) -> String {
+    let at = forward.at.map(|at| format!("--at {at}"));
+    let from = forward.from.iter().map(|network| format!("--from {network}"));
+    Vec::from_iter(forward.ports.map(String::from).into_iter().chain(at).chain(from)).join(" ")
 }
 
 /// One line for each address at which it is open: `http://192.168.1.11:8080 (n1)`.

@@ -148,6 +148,7 @@ async fn delete_without_terminal_needs_yes() {
             "GET /api/v1/vms/web-1",
             "DELETE /api/v1/vms/web-1?dry_run=true",
             "GET /api/v1/vms/web-1/snapshots",
+            "GET /api/v1/net/forwards",
             "GET /api/v1/session"
         ]
     );

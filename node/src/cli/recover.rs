@@ -266,6 +266,8 @@ fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
         names(of.nodes.iter().filter(|node| not.nodes.iter().all(|other| other.id != node.id)).map(|node| &node.name))
     };
     let revoked = backup.tokens.iter().filter(|token| present.tokens.iter().all(|other| other.id != token.id));
+    let forwards =
+        |of: &StateCopy, not: &StateCopy| names(of.forwards.iter().filter(|one| !not.forwards.contains(one)));
     for (what, which) in [
         (
             "revoked tokens that are valid again",
@@ -273,8 +275,10 @@ fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
         ),
         ("removed nodes that are members again", nodes(backup, present)),
         ("deleted VMs that are listed again", vms(backup, present)),
+        ("deleted or replaced forwards that are open again", forwards(backup, present)),
         ("newer nodes that it lacks", nodes(present, backup)),
         ("newer VMs that it lacks", vms(present, backup)),
+        ("newer forwards that it lacks", forwards(present, backup)),
     ] {
         if !which.is_empty() {
             output::hint(&format!("{what}: {which}"));

@@ -40,6 +40,8 @@ const HEARING: Duration = Duration::from_secs(5);
 /// How long a floating address outlasts the daemon. That of VMs bridges a restart; the cluster's is useless without the daemon.
 const LIFETIME: Duration = Duration::from_secs(30);
 const CLUSTER_LIFETIME: Duration = Duration::from_secs(6);
+/// How long the others leave an address to a silent host, if they [can wait](Holder::can_wait). It holds it at least that long.
+const RESTART: Duration = Duration::from_secs(15);
 
 /// Tells the other nodes of this host's networks.
 #[derive(Debug, Clone)]
@@ -109,8 +111,22 @@ struct Known {
     /// Its listening sockets, and when they were listed.
     sockets: (BTreeSet<Socket>, Option<Instant>),
     alive: BTreeSet<NodeId>,
+    /// When a node last went silent.
+    lost: Option<Instant>,
     filter: Filter,
     floating: Floating,
+}
+
+impl Known {
+    fn note_alive(&mut self, observed: &Observed) {
+        let alive: BTreeSet<_> = observed.nodes.iter().filter(|(_, seen)| seen.alive).map(|(id, _)| *id).collect();
+        if !self.alive.is_subset(&alive) {
+            self.lost = Some(Instant::now());
+        }
+        if std::mem::replace(&mut self.alive, alive) != self.alive {
+            self.floating.insist();
+        }
+    }
 }
 
 impl Keeper {
@@ -144,15 +160,16 @@ impl Keeper {
         let table = service.table(forwards, &observed, &holders, &host, &known.sockets.0);
         let filtered = known.filter.ensure(&table).await;
         // Without the rules, the host's own services would be open at a floating address.
-        let wanted = if filtered.is_ok() { service.addresses(forwards, &holders) } else { Wanted::new() };
-        let alive = observed.nodes.iter().filter(|(_, seen)| seen.alive).map(|(id, _)| *id).collect();
-        if std::mem::replace(&mut known.alive, alive) != known.alive {
-            known.floating.insist();
+        let mut wanted = if filtered.is_ok() { service.addresses(forwards, &holders) } else { Wanted::new() };
+        let next = if recorded.all.is_empty() { Next::After(IDLE) } else { Next::Interval };
+        known.note_alive(&observed);
+        if known.lost.is_some_and(|at| at.elapsed() < RESTART) {
+            wanted.retain(|at, _| host.holds(*at) || holders.get(at).is_some_and(|holder| !holder.can_wait));
         }
         known.floating.hold(&host, &wanted).await?;
         filtered?;
         known.looked = Some(Instant::now());
-        Ok(if recorded.all.is_empty() { Next::After(IDLE) } else { Next::Interval })
+        Ok(next)
     }
 }
 

@@ -172,7 +172,7 @@ fn it_goes_and_returns_with_its_vm(cluster: &Cluster) -> Result<()> {
 }
 
 fn export_brings_them_back(cluster: &Cluster) -> Result<()> {
-    let list = || ctl(cluster, 1, &["net", "forward", "list", "--columns", "open,to,port,from"]);
+    let list = || ctl(cluster, 1, &["net", "forward", "list", "--columns", "open,vm,port,from"]);
     let before = list()?;
     let file = tempfile::Builder::new().suffix(".yaml").tempfile()?;
     std::fs::write(&file, ctl(cluster, 1, &["export", "--all"])?)?;

@@ -41,7 +41,8 @@ pub(crate) async fn add(
     let (done, mut warnings) = match author.replay(&app.consensus).await? {
         Some(earlier) => (Done { index: earlier.index, replayed: true, value: () }, Vec::new()),
         None => {
-            let warnings = check(app, caller, &forward, replace, None).await?;
+            let mut warnings = check(app, caller, &forward, replace, None).await?;
+            warnings.extend(replaced_by(app, &forward).await?);
             let command = ForwardCommand::Add { forward: forward.clone(), replace };
             (if dry_run { Done::unchanged(&app.consensus, ()) } else { commit(app, author, command).await? }, warnings)
         }
@@ -57,6 +58,19 @@ pub(crate) async fn add(
     let new = forwards.all.first().ok_or(ControlError::Internal("a forward was lost"))?;
     let shown = view::forward::shown(&forwards, new, &forwards.holders(&observed), &observed, &caller.scope);
     Ok(done.map(|()| wire::Forward { warnings, ..shown }))
+}
+
+/// Names the forward whose place this one takes. The rule has checked that the caller may manage that one.
+async fn replaced_by(app: &App, new: &Forward) -> Result<Option<String>, Failure> {
+    let new = new.clone();
+    let read = app.consensus.read(move |view| {
+        let old = view.forwards()?.into_iter().find(|old| old.opening() == new.opening() && *old != new);
+        Forwards::of(view, Vec::from_iter(old))
+    });
+    Ok(read.await?.all.pop().map(|old| {
+        let to = old.named.map_or_else(|| old.forward.target.to_string(), |vm| vm.name.to_string());
+        format!("it replaces {}, which led to {to}", old.forward)
+    }))
 }
 
 pub(crate) async fn delete(app: &App, author: &Author, id: ForwardId) -> Result<Done<()>, Failure> {

@@ -257,8 +257,8 @@ fn forwards(reject: &Reject) -> Problem {
     let problem = |code| Problem::new(code, reject.to_string());
     match reject {
         Reject::ForwardTaken { is_replaceable, .. } => problem(ProblemCode::InUse).with_remedy(match is_replaceable {
-            true => "take another port, or add --replace; for several VMs behind one port, forward it to a label",
-            false => "take another port or address; waifuctl net forward list shows those in use",
+            true => "take another port or address, or add --replace; waifuctl net forward list shows where it leads now",
+            false => "take another port or address, or delete that forward; waifuctl net forward list shows those that you may see",
         }),
         Reject::NoSuchForward(_) => Problem {
             status: 404,

@@ -114,6 +114,16 @@ fn address_follows_the_oldest_vm_that_is_up() {
 }
 
 #[test]
+fn taking_over_can_wait_only_while_no_other_vm_is_up() {
+    for (vms, can_wait) in [(1, true), (2, false)] {
+        let mut world = World::shared("80", vms);
+        assert!(!world.0.holders(&world.1)[&AT].can_wait);
+        world.seen(1).alive = false;
+        assert_eq!(world.0.holders(&world.1)[&AT].can_wait, can_wait);
+    }
+}
+
+#[test]
 fn clusters_address_needs_an_api_on_all_addresses() {
     let mut world = World::new(ForwardTarget::Cluster, "7443", 0);
     assert_eq!(world.holder(), Some(3));

@@ -42,7 +42,7 @@ pub enum Grant {
 pub enum PortsError {
     #[error("write ports from 1 to 65535 as 443, as 8080:80 for another one in the guest, as 53/udp, or as 5000-5010")]
     Form,
-    #[error("a forward's address is given apart from its ports: waifuctl net forward add VM PORTS --at ADDRESS")]
+    #[error("write the ports without an address, as 8080:80; only a floating address is given, with --at")]
     WithAddress,
     #[error("the protocol is tcp or udp; for both, give the ports twice")]
     Protocol,

@@ -70,7 +70,13 @@ pub(super) fn adopt(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
     }
     let adopted = Changes::none().set("adopted", true);
     match rules::may_adopt(work.view, ahead.vm, work.now)? {
-        Adoption::New(vm) => vms::insert(work, *vm, adopted),
+        Adoption::New(new) => {
+            // A VM that a restore has replaced has the id of its successor as that of its guest.
+            let replaced = work.view.vms_brief()?.into_iter().find(|other| other.vm.guest_id() == vm);
+            let taken = replaced.map(|replaced| forwards::take(work, replaced.vm.id)).transpose()?;
+            let reply = vms::insert(work, *new, adopted)?;
+            forwards::give(work, &taken.unwrap_or_default(), vm).map(|()| reply)
+        }
         Adoption::Changed(edit) => {
             let changes = adopted
                 .diff("phase", &edit.before.phase.word(), &edit.after.phase.word())

@@ -33,8 +33,9 @@ pub(in crate::state) fn may_add(
     if let Some(vm) = may_manage(view, caller, forward, new_vm)? {
         vms::is_changeable(&vm, None)?;
         if !vm.spec.hardware.cluster_card {
-            let name = &vm.name;
-            bad("vm", format!("a forward needs the cluster's card; first: waifuctl set {name} --cluster-card yes"))?;
+            let first = format!("first: waifuctl set {} --cluster-card yes", vm.name);
+            let remedy = if new_vm.is_some() { "keep that card, or give no forward" } else { &first };
+            bad("vm", format!("a forward needs the cluster's card; {remedy}"))?;
         }
     }
     forward.at.map_or(Ok(()), |at| can_float(view, at))?;
@@ -154,6 +155,14 @@ fn can_float(view: View<'_>, at: Ipv4Addr) -> Result<(), RuleError> {
         return Ok(());
     };
     Ok(bad("at", format!("{at} {why}"))?)
+}
+
+/// Refuses to take the cluster's card from a VM with forwards of its own.
+pub(super) fn has_none(view: View<'_>, vm: &Vm) -> Result<(), RuleError> {
+    if view.forwards()?.iter().any(|forward| forward.target == ForwardTarget::Vm(vm.id)) {
+        bad("cluster_card", format!("its forwards need that card; first: waifuctl net forward delete {}", vm.name))?;
+    }
+    Ok(())
 }
 
 /// Refuses a floating address as that of a node.

@@ -4,7 +4,7 @@ use super::{
     super::view::View,
     RuleError,
     ahead::{unless_ahead, unless_elsewhere},
-    bad, imports, next, specification, start_order,
+    bad, forwards, imports, next, specification, start_order,
 };
 use std::{collections::BTreeSet, net::Ipv4Addr};
 use waifud_model::{
@@ -146,6 +146,9 @@ pub(in crate::state) fn may_change(
 ) -> Result<Edit, RuleError> {
     let before = find_changeable(view, id, expect)?;
     let spec = change.applied(&before)?;
+    if before.spec.hardware.cluster_card && !spec.hardware.cluster_card {
+        forwards::has_none(view, &before)?;
+    }
     if spec.start_after != before.spec.start_after {
         start_order::has_no_cycle(view, &before.name, &spec)?;
     }

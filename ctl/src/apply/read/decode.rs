@@ -70,6 +70,9 @@ pub(super) fn document(
             reader.typed(&mut tree).and_then(|document| reader.template(document, checksums, &tree))
         }
         "node" => reader.typed(&mut tree).map(|document| reader.node(document)),
+        "forward" if tree.value["ports"].is_array() => {
+            return Err(reader.only(line, "ports: write one document for each port or range".to_owned()));
+        }
         "forward" => {
             forward_as_text(&mut tree);
             reader.typed(&mut tree).map(|document| reader.forward(document))
@@ -278,7 +281,7 @@ impl Reader<'_> {
         if [document.vm.is_some(), document.labels.is_some(), document.cluster].iter().filter(|is| **is).count() != 1 {
             self.fault(self.line, "a forward needs one of vm, labels and cluster: true");
         }
-        if document.ports.is_none() && document.at.is_none() {
+        if document.ports.is_none() && document.at.is_none() && self.faults.is_empty() {
             self.fault(self.line, "ports or at is missing");
         }
         Described::Forward(WantedForward { origin: Origin { file: self.file.to_owned(), line: self.line }, document })
@@ -318,6 +321,7 @@ fn describe(path: &[String], why: &str) -> String {
     let known: Vec<_> = why.split('`').skip(3).step_by(2).collect();
     let near = known.iter().map(|name| (strsim::damerau_levenshtein(unknown, name), name)).min();
     match near {
+        _ if unknown.starts_with("forward") => "each forward is a document of its own, with kind: forward".to_owned(),
         Some((slips, name)) if slips <= SLIPS => format!("there is no field {unknown:?}; did you mean {name:?}?"),
         _ => format!("there is no field {unknown:?}; the fields are {}", known.join(", ")),
     }

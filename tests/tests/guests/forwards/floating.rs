@@ -24,6 +24,7 @@ async fn floating_address_follows_its_vm_and_survives_its_holder() -> Result<()>
     net_forward(&cluster, &format!("add web 7007:7 8080:80 --at {SHARED}"))?;
     only_free_addresses_are_taken(&cluster)?;
     whole_address_is_the_vms(&cluster, &spare)?;
+    it_stays_while_waifud_restarts(&mut cluster)?;
     connections_survive_moves(&cluster, &web)?;
 
     let poller = poll(cluster.host(CLIENT), &format!("http://{SHARED}/"))?;
@@ -84,6 +85,19 @@ fn whole_address_is_the_vms(cluster: &Cluster, spare: &Guest) -> Result<()> {
     assert!(server.log().contains("192.0.2.51"), "{}", server.log());
     assert!(fetch_in_guest(&mut shell, &format!("{SHARED}:8080"))?.starts_with("Hello from web"));
     assert!(!shell.run("nc -w 3 192.0.2.10 7443 -e true")?.succeeded(), "the cluster's address is closed to guests");
+    Ok(())
+}
+
+fn it_stays_while_waifud_restarts(cluster: &mut Cluster) -> Result<()> {
+    let poller = poll(cluster.host(CLIENT), "http://192.0.2.51/")?;
+    longest_gap(&poller)?;
+    cluster.daemon(2).kill9()?;
+    let is_silent = || ctl(cluster, 1, &["node", "list"]).ok().filter(|nodes| nodes.contains("silent"));
+    eventually("n2 to be silent", SOON, is_silent)?;
+    assert!(fetch(cluster.host(CLIENT), "192.0.2.51").is_some());
+    cluster.start_daemon(2)?;
+    held_by(cluster, "192.0.2.51", 2)?;
+    print_measurement(&format!("waifud restarted: {:.1} s without service", longest_gap(&poller)?));
     net_forward(cluster, "delete spare")?;
     closes(cluster.host(CLIENT), "192.0.2.51")
 }
@@ -95,6 +109,7 @@ fn connections_survive_moves(cluster: &Cluster, web: &Guest) -> Result<()> {
     let echo = client.spawn("sh", ["-c", &script])?;
     let places = [SHARED, "192.0.2.1", "192.0.2.2", "192.0.2.3"];
     let pollers = places.map(|place| poll(client, &format!("http://{place}:8080/")));
+    let direct = poll(cluster.host(1), &format!("http://{}/", web.ip))?;
     for node in [2, 3] {
         ctl(cluster, 1, &["migrate", "web", "--to", &format!("n{node}")])?;
         held_by(cluster, SHARED, node)?;
@@ -105,5 +120,6 @@ fn connections_survive_moves(cluster: &Cluster, web: &Guest) -> Result<()> {
     for (place, poller) in places.iter().zip(pollers) {
         print_measurement(&format!("two moves, through {place}: {:.1} s without service", longest_gap(&poller?)?));
     }
+    print_measurement(&format!("two moves, without a forward: {:.1} s without service", longest_gap(&direct)?));
     Ok(())
 }
