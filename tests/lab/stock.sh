@@ -32,7 +32,6 @@ as --32 -o "$work/guest.o" "$here/stock/guest.s"
 ld -m elf_i386 -Ttext 0x7c00 --oformat binary -o "$work/guest.raw" "$work/guest.o"
 truncate --size=16M "$work/guest.raw"
 qemu-img convert -O qcow2 "$work/guest.raw" "$payload/sector.qcow2"
-cp "$("$here/tiny-image.sh")" "$payload/tiny.qcow2"
 
 # Without compression, because unpacking takes minutes on an emulated CPU.
 pack() { dpkg-deb --build -Znone "$work/$1" "$payload/$2.deb" > /dev/null; } # PACKAGE NAME
