@@ -55,6 +55,8 @@ async fn groups_gain_no_rights_unnoticed() -> Result<()> {
     refused(&cluster, "cluster sso map web --role operator --position 1", "has no --scope team=web, --max-vms")?;
     let moved = ctl(&cluster, "cluster sso map web --position 1")?;
     assert!(moved.contains("1\tweb\toperator\tteam=web\tvms=3"), "{moved}");
+    ctl(&cluster, "cluster sso map web --role operator --scope team=web --scope site=a --max-vms 3")?;
+    refused(&cluster, "cluster sso map web --role operator --scope team=web --max-vms 3", "has no --scope site=a.")?;
 
     ctl(&cluster, "backup create --cluster")?;
     ctl(&cluster, "cluster sso unmap admins")?;

@@ -148,6 +148,7 @@ async fn resources_are_changed_in_place_and_imported() -> Result<()> {
     tofu.refused("plan -destroy", "vm sql is protected")?;
     tofu.edit("protected = true", "protected = false")?;
     tofu.apply("1 changed")?;
+    assert!(tofu.run("plan -destroy")?.contains("this leaves sql without a rule"));
     assert!(tofu.run("destroy -auto-approve")?.contains("4 destroyed"));
     assert_eq!((client.vms(&Filter::default()).await?.value.len(), client.templates().await?.value.len()), (0, 1));
     Ok(())
@@ -362,7 +363,8 @@ async fn template_name_means_the_configured_image() -> Result<()> {
         let newest = cluster.client(1).template(&"base".parse()?).await?.value.versions.remove(0);
         assert_eq!((newest.sha256.to_string(), newest.user), (sum, user.parse().ok()));
     }
-    Ok(())
+    tofu.edit("sha256 =", &format!("sha512 = \"{}\"\nsha256 =", "0".repeat(128)))?;
+    tofu.refused("plan", "give either sha256 or sha512")
 }
 
 #[tokio::test(flavor = "multi_thread")]
