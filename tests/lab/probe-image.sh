@@ -30,6 +30,8 @@ busybox depmod -b tree "$release"
 mkdir -p root/{dev,mnt,proc,srv,sys,tmp} disk/EFI/{BOOT,debian}
 install -D "$(command -v busybox)" root/bin/busybox && ln -s /bin/busybox root/init
 install -D -t root/etc "$here"/tiny/{inittab,rc,lease}
+# The kernel's messages show why a boot fails. Later ones would mix with the output of commands on the console.
+sed -i '/^ip link set lo up/i dmesg -n 1' root/etc/rc
 install -D "$here/tiny/power-button" root/etc/acpi/PWRF/00000080
 install "$here/probe/secret" root/bin
 for program in /usr/bin/tpm2 /usr/lib/x86_64-linux-gnu/libtss2-tcti-device.so.0; do echo "$program" && ldd "$program" | grep -o '/[^ ]*'; done |

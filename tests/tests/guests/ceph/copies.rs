@@ -65,7 +65,11 @@ async fn copies_of_a_node_leave_its_guest_alone() -> Result<()> {
     refused(&cluster, SPARE, &["delete", "web", "--now", "--yes"], "192.0.2.1")?;
     cluster.daemon(SPARE).terminate(SOON)?;
 
-    assert_eq!(ceph(&cluster).run(ALL_SHARED)?, before);
+    // After its restart, n1 registers every client on its host, which can include its own rbd commands.
+    let is_added_by_n1 =
+        |line: &str| line.starts_with("client ") && line.contains(" 192.0.2.1:") && !before.contains(line);
+    let after = ceph(&cluster).run(ALL_SHARED)?;
+    assert_eq!(Vec::from_iter(after.lines().filter(|line| !is_added_by_n1(line))), Vec::from_iter(before.lines()));
     write(&cluster, &web, 1, 'b')?;
     expect(&cluster, &web, "ab").await?;
     assert_eq!(web.boots(&cluster), 1);
