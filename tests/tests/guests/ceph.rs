@@ -109,7 +109,7 @@ async fn moves_without_a_copy(cluster: &Cluster) -> Result<Guest> {
     assert_eq!(ceph(cluster).run("ceph osd blocklist ls 2> /dev/null")?, "");
     on(cluster, "stop web")?;
     lent_image_is_not_offered_for_deletion(cluster, &web).await?;
-    wait("the move", async || on(cluster, "migrate web").ok()).await?;
+    on(cluster, "migrate web")?;
     on(cluster, "start web")?;
     Guest::named(cluster, "web")
 }

@@ -121,6 +121,7 @@ impl Migrator {
     async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
         let record = self.read(vm).await?;
         let is_replica = record.as_ref().is_some_and(|record| record.has_replica_on(self.me));
+        self.jobs.pools.notice_reclaim(vm).await?;
         let mut all = self.jobs.pools.inventory().await?;
         // These are cleared away when the move begins.
         if let Some(record) = &record

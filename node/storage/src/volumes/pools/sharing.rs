@@ -3,7 +3,7 @@
 use super::{Pools, snapshots::variables_of};
 use crate::volumes::{
     CephAccess, Danger, ImageOwnership, VolumeError, Which,
-    pool::Pool as _,
+    pool::{Area, Pool as _},
     rbd::RbdPool,
     work::{Result, on_thread},
 };
@@ -267,6 +267,16 @@ impl Pools {
     pub async fn reclaim(&self, vm: VmId, pools: &BTreeSet<PoolName>, id: TaskId) -> Result<()> {
         for (_, pool) in self.shared_among(pools).await? {
             pool.reclaim(vm, id).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the inventory notice that another node has taken a VM's images back.
+    pub async fn notice_reclaim(&self, vm: VmId) -> Result<()> {
+        for pool in self.available().await.into_iter().filter_map(|(_, pool)| pool.shared()) {
+            if pool.inventory(Area::Live).await?.iter().any(|item| item.vm == vm) {
+                pool.look_again().await?;
+            }
         }
         Ok(())
     }
