@@ -2,7 +2,7 @@
 # bench.sh [ARGS]: installs the benchmark's dependencies, builds optimised programs, runs the benchmark and prints its tables.
 # ARGS are passed to waifud-bench: --only writes,records,guests,hardware,backups,images,metadata,names,mesh selects parts.
 #
-#   bench.sh            takes some minutes and needs an otherwise idle machine
+#   bench.sh            takes up to an hour and needs an otherwise idle machine
 #   bench.sh --smoke    takes one or two minutes with the tests' programs: checks that the benchmark works
 #
 # boringtun-cli, which Debian does not package, is measured too if it is installed: cargo install boringtun-cli.

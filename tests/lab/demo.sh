@@ -77,7 +77,7 @@ compile() {
 up() {
 	step "packages"
 	"$here/install.sh" --for demo
-	step "build (4 to 10 minutes the first time), a guest image from Debian's kernel and busybox, and ${#nodes[@]} hosts"
+	step "build (3 to 10 minutes the first time), a guest image from Debian's kernel and busybox, and ${#nodes[@]} hosts"
 	local image helper
 	# Otherwise root would create it, for the hosts.
 	mkdir -p "$here/../../target"

@@ -2,7 +2,7 @@
 //! `tests/lab/bench.sh` builds it and installs its dependencies.
 //!
 //! ```text
-//! waifud-bench                         all parts; takes some minutes
+//! waifud-bench                         all parts; takes up to an hour
 //! waifud-bench --smoke                 all parts with tiny counts, to check that they work
 //! waifud-bench --only records,guests   selected parts
 //! ```
