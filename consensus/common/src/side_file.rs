@@ -83,10 +83,9 @@ impl SideFile {
         self.read(path, |bytes| serde_json::from_slice(bytes))
     }
 
-    /// Reads the file of this kind in `dir`. One that cannot be read counts as missing, with a warning.
-    pub fn read_json_or_warn<T: DeserializeOwned>(&self, dir: &Path) -> Option<T> {
-        let path = dir.join(self.name());
-        self.read_json(&path).unwrap_or_else(|error| {
+    /// A file that cannot be read counts as missing, with a warning.
+    pub fn read_json_or_warn<T: DeserializeOwned>(&self, path: &Path) -> Option<T> {
+        self.read_json(path).unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "skipped a file that could not be read");
             None
         })

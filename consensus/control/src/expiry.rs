@@ -29,7 +29,7 @@ type Counts = BTreeMap<VmId, (Expiry, Duration)>;
 
 /// `dir` keeps the counts. Runs until it is dropped.
 pub async fn maintain(control: Control, dir: PathBuf) {
-    let counts = EXPIRIES.read_json_or_warn(&dir);
+    let counts = EXPIRIES.read_json_or_warn(&dir.join(EXPIRIES.name()));
     let work = control.periodic.work("expiry", INTERVAL).woken_by(control.consensus.applied()).at_most_every(PACE);
     let now = Instant::now();
     let mut counter = Counter { control, dir, counts: counts.unwrap_or_default(), counted: now, saved: now };

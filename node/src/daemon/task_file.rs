@@ -18,10 +18,7 @@ pub(super) struct TaskFile {
 
 impl TaskFile {
     pub(super) fn open(path: PathBuf) -> Self {
-        let earlier = side_files::TASKS.read_json(&path).map(Option::unwrap_or_default).unwrap_or_else(|error| {
-            tracing::warn!(%error, path = %path.display(), "could not read the earlier tasks");
-            Vec::new()
-        });
+        let earlier = side_files::TASKS.read_json_or_warn(&path).unwrap_or_default();
         Self { path, tasks: Tasks::new(Arc::new(SystemClock), rand::random, earlier) }
     }
 

@@ -69,7 +69,7 @@ impl Keeper {
         observed: watch::Receiver<Arc<Observed>>,
         dir: PathBuf,
     ) -> Self {
-        let hosts = HOST_NETWORKS.read_json_or_warn(&dir);
+        let hosts = HOST_NETWORKS.read_json_or_warn(&dir.join(HOST_NETWORKS.name()));
         let known = Mutex::new(Known { hosts: hosts.unwrap_or_default(), ..Known::default() });
         Self { me, layout, consensus, observed, deletions: deletions(), dir, known }
     }

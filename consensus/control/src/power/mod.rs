@@ -24,7 +24,7 @@ pub struct Power {
 
 impl Power {
     pub fn open(host: Arc<dyn HostSwitch>, dir: PathBuf) -> Self {
-        let noted = side_files::SHUTDOWN.read_json_or_warn(&dir);
+        let noted = side_files::SHUTDOWN.read_json_or_warn(&dir.join(side_files::SHUTDOWN.name()));
         let noted = noted.map(|note: Shutdown| note.in_boot(&host.boot()));
         Self { host, dir, shutdown: watch::Sender::new(noted), writing: Default::default() }
     }

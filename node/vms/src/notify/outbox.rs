@@ -49,10 +49,7 @@ struct Letter {
 
 impl Outbox {
     pub fn open(file: PathBuf) -> Self {
-        let content = side_files::OUTBOX.read_json(&file).unwrap_or_else(|error| {
-            tracing::warn!(%error, file = %file.display(), "could not read the messages that were not sent");
-            None
-        });
+        let content = side_files::OUTBOX.read_json_or_warn(&file);
         Self {
             file,
             content: Mutex::new(content.unwrap_or_default()),
