@@ -113,7 +113,7 @@ suite upgrade slow 30 'consensus/src/*/schema*' consensus/src/raft/{stored,types
 	'node/storage/src/*/wire.rs' $volumes/{dir/tree,shipment,snapshot}.rs node/vms/src/{backups/catalog,moves/link}.rs \
 	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases{,/shared_directory}}.rs \
 	crate:{chitchat,openraft,postcard,rmp-serde,rustic_core}
-upgrade() { tests/lab/upgrade.sh 79fd8a8; }
+upgrade() { tests/lab/upgrade.sh 4fdd1a4; }
 
 suite debian slow 25 node/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phone_home,seed}.rs} node/metadata/src/serve \
 	node/hypervisor/src/agent node/vms/src/jobs/freeze.rs tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
@@ -148,7 +148,7 @@ suite packages slow 10 node/package ':!node/package/monitoring' {ctl,ctl/provide
 packages() { tests/lab/package-test.sh; }
 
 suite older_upgrades release 40
-older_upgrades() { tests/lab/upgrade.sh 415722a 2d2a137; }
+older_upgrades() { tests/lab/upgrade.sh 415722a 2d2a137 79fd8a8; }
 
 suite stock_13 release 20
 stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }

@@ -24,10 +24,13 @@ pub const SECOND: u32 = 2;
 /// Moves, replicas, Ceph and the devices of hosts: what version 0.3 supports.
 pub const THIRD: u32 = 3;
 
-/// This level is open until version 0.4 is released: all changes to `apply` and the log before then belong to it.
+/// Forwards, the firewall, leases, expiry and single sign-on: what version 0.4 supports.
 pub const FOURTH: u32 = 4;
 
-pub const NEWEST: u32 = FOURTH;
+/// This level is open until version 0.5 is released: all changes to `apply` and the log before then belong to it.
+pub const FIFTH: u32 = 5;
+
+pub const NEWEST: u32 = FIFTH;
 
 impl Command {
     /// The level from which the log may hold this command: the highest level of its parts.

@@ -63,6 +63,12 @@ pub(crate) fn init() -> Proposal {
     proposal("init", command)
 }
 
+/// Raises the feature level, as node 1.
+pub(crate) fn raise_level(level: u32) -> Proposal {
+    let raise = proposal(&format!("level-{level}"), Command::RaiseFeatureLevel(level));
+    Proposal { actor: Actor::Node(new_node(1).id), ..raise }
+}
+
 /// Creates the token that lets nodes join.
 pub(crate) fn join_token() -> Proposal {
     let token = JoinToken {

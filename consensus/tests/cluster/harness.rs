@@ -1,7 +1,7 @@
 //! A cluster of nodes in one process, with a simulated network that can lose, delay and block messages.
 
 use crate::{
-    commands::{add_node, id, init, join_token},
+    commands::{add_node, id, init, join_token, raise_level},
     latency::Latencies,
 };
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use waifud_consensus::{
     Transport, TransportError, VoterRule,
 };
 use waifud_macros::async_trait;
-use waifud_model::{command::Actor, digest::Blake3, ids::NodeId, time::Timestamp};
+use waifud_model::{command::Actor, digest::Blake3, ids::NodeId, level, time::Timestamp};
 
 /// The time limit for all waits. In paused time it costs nothing.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -198,6 +198,9 @@ impl Cluster {
         self.start(1).await;
         self.node(1).bootstrap().await.unwrap();
         self.propose(1, init()).await.unwrap();
+        for level in level::SECOND..=level::NEWEST {
+            self.node(1).propose(raise_level(level)).await.unwrap();
+        }
         self.propose(1, join_token()).await.unwrap();
         for n in 2..=count {
             self.join(n).await;

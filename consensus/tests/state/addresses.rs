@@ -1,7 +1,7 @@
 //! Addresses that are not of the subnet of their VM's node. The first node has 10.77.0.0/28, the second 10.77.0.16/28.
 
 use crate::{
-    backups::{at_third_level, delete, record, restore},
+    backups::{bench, delete, record, restore},
     fixture::*,
 };
 use expect_test::expect;
@@ -22,7 +22,7 @@ fn forget(bench: &mut Bench, n: u8, node: u8) {
 
 #[test]
 fn only_free_guest_addresses_can_be_chosen() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     let refusals = [2, 16, 17, 31, 50, 64].map(|host| bench.refused(at(1, 1, host)) + "\n");
     expect![[r#"
         address: 10.77.0.2 belongs to VM vm0
@@ -40,7 +40,7 @@ fn only_free_guest_addresses_can_be_chosen() {
 
 #[test]
 fn foreign_address_does_not_bring_freed_ones_back_early() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     forget(&mut bench, 0, 0);
     bench.done(at(1, 0, 20));
     bench.done(create(2, 0));
@@ -49,7 +49,7 @@ fn foreign_address_does_not_bring_freed_ones_back_early() {
 
 #[test]
 fn subnet_without_a_node_is_reserved_while_a_vm_has_its_address() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     bench.done(at(1, 0, 20));
     bench.done(at(2, 0, 40));
     bench.done(Command::RemoveNode { node: node_id(1), force: false });
@@ -62,7 +62,7 @@ fn subnet_without_a_node_is_reserved_while_a_vm_has_its_address() {
 
 #[test]
 fn restored_vm_keeps_its_address_on_another_node() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     let was = record(&bench, 0);
     bench.done(Command::Backup(restore(&was, 1, 1, Some(0))));
     assert_eq!([1, 0].map(|n| record(&bench, n).ip.octets()[3]), [2, 3], "over the present VM");
@@ -73,7 +73,7 @@ fn restored_vm_keeps_its_address_on_another_node() {
 
 #[test]
 fn undeleted_vm_keeps_its_foreign_address() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     forget(&mut bench, 0, 0);
     bench.done(at(0, 0, 40));
     let undo = delete(&mut bench);
@@ -84,9 +84,9 @@ fn undeleted_vm_keeps_its_foreign_address() {
 
 #[test]
 fn guest_that_an_older_state_lacks_keeps_its_route() {
-    let mut newer = at_third_level();
+    let mut newer = bench();
     newer.done(at(1, 1, 40));
-    let (mut older, lacking) = (at_third_level(), record(&newer, 1));
+    let (mut older, lacking) = (bench(), record(&newer, 1));
     older.by(Actor::Node(node_id(1)), crate::ahead::report(lacking.clone(), Lead::Disks)).unwrap();
     assert_eq!(older.view().foreign_addresses().unwrap(), [(node_id(1), vec![lacking.ip])].into());
     assert!(older.refused(at(2, 0, 40)).contains("an older state lacks"));

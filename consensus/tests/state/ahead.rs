@@ -29,7 +29,6 @@ fn record(bench: &Bench, n: u8) -> Vm {
 
 /// Gives each table of the third level a row. VM 0 must have a schedule of backups into `nas`.
 pub(crate) fn fill_tables(bench: &mut Bench) {
-    by_owner(bench, Command::RaiseFeatureLevel(3));
     by_owner(bench, Command::Backup(BackupCommand::BeginHistory(7, START)));
     let series = Series { vm: Some(vm_id(0)), target: "nas".parse().ok() };
     bench.done(Command::Storage(StorageCommand::Retain(series, RuleChange::Now)));
@@ -45,7 +44,6 @@ pub(crate) fn fill_tables(bench: &mut Bench) {
 
 fn with_vm() -> Bench {
     let mut bench = Bench::cluster(2);
-    [2, 3].into_iter().for_each(|level| by_owner(&mut bench, Command::RaiseFeatureLevel(level)));
     bench.done(create(0, 0));
     bench
 }

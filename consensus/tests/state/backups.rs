@@ -128,9 +128,8 @@ pub(crate) fn one_of_each() -> Vec<(Actor, Command)> {
 }
 
 /// Two nodes, VM 0 on the first, and the target.
-fn bench() -> Bench {
+pub(crate) fn bench() -> Bench {
     let mut bench = Bench::cluster(2);
-    bench.by(node(0), Command::RaiseFeatureLevel(2)).unwrap();
     bench.done(create(0, 0));
     bench.done(Command::Backup(set_target("nas", "r1")));
     bench
@@ -197,7 +196,6 @@ fn broken() -> Damage {
 fn passed_check_clears_damage_but_not_a_difference_from_the_disk() {
     for passed in [Verdict::Verified, Verdict::Booted] {
         let mut bench = bench();
-        bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
         by_node(&mut bench, 0, BackupCommand::Sync { target: nas(), found: vec![backup(1)], gone: vec![] }).unwrap();
         for (why, stays) in
             [(broken(), None), (Damage::Differs, Some(Damage::Differs)), (broken(), Some(Damage::Differs))]
@@ -228,8 +226,7 @@ fn restored_vm_takes_over_name_identity_and_schedule() {
         let was = record(&bench, 0);
         bench.done(Command::Backup(restore(&was, 1, on, Some(0))));
         let [old, new] = [0, 1].map(|n| record(&bench, n));
-        assert_eq!((&new.name, new.mac, new.instance_id()), (&was.name, was.mac, was.instance_id()));
-        assert_eq!(new.ip == was.ip, on == 0);
+        assert_eq!((&new.name, new.ip, new.mac, new.instance_id()), (&was.name, was.ip, was.mac, was.instance_id()));
         assert_eq!((&old.name, old.desired, old.spec.labels.is_empty()), (&vm_name(100), Desired::Stopped, true));
         assert!(old.instance_id() != was.instance_id() && old.power_at > was.power_at);
         assert_eq!(bench.view().backup_schedules().unwrap()[0].vms, Some(ScheduleTarget::Vm(new.id)));
@@ -256,12 +253,6 @@ fn inherited_mac_is_never_given_out_twice() {
     assert_eq!((second.mac, second.guest_id()), (Mac::of(second.ip), second.id));
 }
 
-pub(crate) fn at_third_level() -> Bench {
-    let mut bench = bench();
-    bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
-    bench
-}
-
 /// Deletes VM 0, and returns the command that undoes it.
 pub(crate) fn delete(bench: &mut Bench) -> CreateVm {
     bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: false });
@@ -270,7 +261,7 @@ pub(crate) fn delete(bench: &mut Bench) -> CreateVm {
 
 #[test]
 fn undelete_brings_schedules_back_although_the_name_was_taken_meanwhile() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     bench.done(Command::Backup(schedule()));
     let schedules = bench.view().backup_schedules().unwrap();
     let undo = delete(&mut bench);
@@ -286,7 +277,7 @@ fn undelete_brings_schedules_back_although_the_name_was_taken_meanwhile() {
 
 #[test]
 fn undeleted_vm_does_not_share_the_guest_of_a_restored_one() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     by_node(&mut bench, 0, BackupCommand::Record(Box::new(backup(1)))).unwrap();
     let was = record(&bench, 0);
     let undo = delete(&mut bench);
@@ -300,7 +291,7 @@ fn undeleted_vm_does_not_share_the_guest_of_a_restored_one() {
 
 #[test]
 fn backup_is_not_restored_over_another_guest() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     by_node(&mut bench, 0, BackupCommand::Record(Box::new(backup(1)))).unwrap();
     let was = record(&bench, 0);
     delete(&mut bench);
@@ -310,7 +301,7 @@ fn backup_is_not_restored_over_another_guest() {
 
 #[test]
 fn commands_of_the_third_level_keep_their_bytes() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     bench.done(Command::Backup(schedule()));
     let disk = DataDisk { name: "data".parse().unwrap(), slot: 0, size: ByteSize::gib(1), born: Generation::FIRST };
     let commands = [
@@ -349,7 +340,7 @@ fn commands_of_the_third_level_keep_their_bytes() {
 
 #[test]
 fn restore_respects_what_happened_to_the_present_vm_while_it_ran() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     let command = Command::Backup(restore(&record(&bench, 0), 1, 1, Some(0)));
     let change = |change| Command::ChangeVm { vm: vm_id(0), change: Box::new(change), expect: None };
     let labels = LabelPatch([("team".to_owned(), Some("b".to_owned()))].into());
@@ -363,9 +354,9 @@ fn restore_respects_what_happened_to_the_present_vm_while_it_ran() {
 
 #[test]
 fn restored_vm_is_adopted_with_its_name_and_address() {
-    let mut newer = at_third_level();
+    let mut newer = bench();
     newer.done(Command::Backup(restore(&record(&newer, 0), 1, 1, Some(0))));
-    let mut older = at_third_level();
+    let mut older = bench();
     older.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(100), ..vm(2, 1) })));
     for n in [0, 1] {
         older.by(node(n), crate::ahead::report(record(&newer, n), Lead::Disks)).unwrap();

@@ -4,14 +4,11 @@ use crate::fixture::*;
 use waifud_model::{
     command::{Actor, Command, CreateVm},
     event::EventKind,
+    level,
     placement::Reserved,
     size::ByteSize,
     vm::{Desired, VmSpec},
 };
-
-fn raise(bench: &mut Bench) {
-    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(2)).unwrap();
-}
 
 fn sized(n: u8, desired: Desired, cpus: u32, memory: ByteSize) -> Command {
     let spec = VmSpec { cpus, memory, ..spec() };
@@ -28,11 +25,11 @@ fn reserved(bench: &Bench) -> Reserved {
 
 #[test]
 fn cpus_of_stopped_vms_do_not_count_since_the_second_level() {
-    let mut bench = Bench::cluster(1);
+    let mut bench = Bench::before_upgrade(1, level::FIRST);
     let off = |n| sized(n, Desired::Stopped, 4, ByteSize::mib(64));
     (1..=4).for_each(|n| drop(bench.done(off(n))));
     assert!(bench.refused(off(5)).contains("has 0 of CPUs left"));
-    raise(&mut bench);
+    bench.raise_level(level::NEWEST);
     assert_eq!(reserved(&bench).cpus, 0);
     bench.done(off(5));
     // A VM that exists can always be started.
@@ -53,12 +50,11 @@ fn cpus_of_stopped_vms_do_not_count_since_the_second_level() {
 #[test]
 fn memory_of_qemu_counts_since_the_second_level() {
     let all = ByteSize::gib(8);
-    let mut bench = Bench::cluster(1);
+    let mut bench = Bench::before_upgrade(1, level::FIRST);
     bench.done(sized(1, Desired::Running, 1, all));
     assert_eq!(reserved(&bench).memory, all);
 
     let mut bench = Bench::cluster(1);
-    raise(&mut bench);
     let refusal = bench.refused(sized(1, Desired::Running, 1, all));
     assert_eq!(refusal, "node 0000000000000001 has 8506048512 of memory left to promise, 8589934592 are wanted");
     bench.done(sized(1, Desired::Running, 1, ByteSize::mib(8192 - 80)));

@@ -1,6 +1,6 @@
 //! One boot from a CD.
 
-use crate::{backups::at_third_level, fixture::*};
+use crate::{backups::bench, fixture::*};
 use waifud_model::{
     change::{Patch, VmChange},
     command::{Actor, Command},
@@ -11,7 +11,7 @@ use waifud_model::{
 
 #[test]
 fn request_for_the_cd_ends_with_a_start_or_stop() {
-    let mut bench = at_third_level();
+    let mut bench = bench();
     let reboot = |from_cd| Command::RebootVm { vm: vm_id(0), grace: None, expect: None, from_cd };
     let stop = Command::SetPower { vm: vm_id(0), desired: Desired::Stopped, grace: None, expect: None, asked: None };
     let asked = |bench: &Bench| bench.view().vm(vm_id(0)).unwrap().unwrap().cd_boot;

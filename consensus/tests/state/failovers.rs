@@ -38,9 +38,6 @@ fn fail_over(vm: &Vm, to: u8, by: FailoverPolicy) -> Command {
 
 fn on_ceph(nodes: u8) -> Bench {
     let mut bench = Bench::cluster(nodes);
-    for level in [2, 3] {
-        assert!(by(&mut bench, 0, Command::RaiseFeatureLevel(level)));
-    }
     for node in 0..nodes {
         assert!(by(&mut bench, node, set_pools(node, "1")));
     }

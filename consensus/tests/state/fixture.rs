@@ -12,6 +12,7 @@ use waifud_model::{
     hardware::Firmware,
     ids::{ClusterId, Generation, NodeId, TokenId, VmId},
     labels::{LabelPatch, Labels},
+    level,
     mesh::{MeshEnd, MeshKey},
     name::{DiskName, NodeName, PeerName, TemplateName, VmName},
     node::{Arch, Capacity},
@@ -283,18 +284,24 @@ impl Bench {
 
     /// A cluster of `nodes` nodes with template 0 in version 0, join token 100, and API tokens 10 (viewer), 11 (operator) and 12 (admin).
     pub(crate) fn cluster(nodes: u8) -> Self {
+        Self::before_upgrade(nodes, level::NEWEST)
+    }
+
+    /// The same at an older feature level. Only for tests of what an upgrade changes.
+    pub(crate) fn before_upgrade(nodes: u8, level: u32) -> Self {
         let mut bench = Self::empty();
         for command in founding(nodes) {
             bench.done(command);
         }
+        bench.raise_level(level);
         bench
     }
 
-    /// A cluster of one node at feature level 2.
-    pub(crate) fn second_level() -> Self {
-        let mut bench = Self::cluster(1);
-        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(2)).unwrap();
-        bench
+    pub(crate) fn raise_level(&mut self, wanted: u32) {
+        let current = self.view().cluster().unwrap().unwrap().feature_level;
+        for level in current + 1..=wanted {
+            self.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(level)).unwrap();
+        }
     }
 
     pub(crate) fn view(&self) -> state::View<'_> {

@@ -16,9 +16,6 @@ use waifud_model::{
 /// VM 0 is in the scope of the tokens 21 and 22, and VM 1 is not. Only token 21 lists forwards.
 pub(crate) fn bench() -> Bench {
     let mut bench = Bench::cluster(2);
-    for level in 2..=4 {
-        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(level)).unwrap();
-    }
     let mut own = vm(0, 0);
     own.spec.labels = scope().labels().clone();
     let mut other = vm(1, 0);

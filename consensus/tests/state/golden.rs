@@ -258,7 +258,7 @@ fn released_states_keep_their_digest() {
         let mut tar = process::Command::new("tar");
         assert!(tar.arg("-xf").arg(stored.join("n1.tar.zst")).current_dir(&copy).status().unwrap().success());
         let digest = Bench::on(&copy.path().join("cluster/raft/state.db")).view().digest().unwrap();
-        // 0.3.0 applied two more entries after its status was saved, so it was asked again, with only this node running.
+        // 0.3.0 and 0.4.0 applied two more entries after the status was saved, so they were asked again, with only this node running.
         let alone = fs::read_to_string(stored.join("cluster-status-n1.json"));
         let status = alone.or_else(|_| fs::read_to_string(stored.join("cluster-status.json"))).unwrap();
         assert!(status.contains(&format!(r#""digest": "{digest}""#)), "today's digest of {stored:?} is {digest}");

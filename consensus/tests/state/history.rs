@@ -28,7 +28,7 @@ fn event_pages_are_complete_in_both_directions() {
     bench.done(Command::RemoveNode { node: node_id(1), force: true });
     let whole = all(&bench);
     let removal: Vec<_> = whole.iter().filter(|event| event.index == bench.index).collect();
-    assert_eq!(removal.len(), 6, "five VMs and the node");
+    assert_eq!(removal.len(), 7, "five VMs, a join token and the node");
     assert!(removal.iter().zip(0..).all(|(event, seq)| event.seq == seq));
     let mut forwards = Vec::new();
     loop {
@@ -115,7 +115,7 @@ fn commands_show_the_role_of_their_author() {
         commands.iter().map(|events| (events[0].command.as_str(), events.len(), events[0].authority.clone())).collect();
     let admin = Some(Authority { role: Role::Admin, token: None, person: None });
     let operator = Some(Authority { role: Role::Operator, token: Some("token 11".to_owned()), person: None });
-    let expected = [("create_vm", 1, operator), ("revoke_api_token", 1, admin.clone()), ("remove_node", 2, admin)];
+    let expected = [("create_vm", 1, operator), ("revoke_api_token", 1, admin.clone()), ("remove_node", 3, admin)];
     assert_eq!(found, expected);
     let first = bench.view().commands(&EventQuery::first(1)).unwrap();
     assert_eq!(first[0][0].command, "init_cluster");
@@ -126,6 +126,8 @@ fn commands_show_the_role_of_their_author() {
 fn events_of_people_and_nodes_have_separate_limits() {
     let mut bench = Bench::cluster(1);
     bench.done(create(1, 0));
+    // The upgrades of a new cluster are events of its node.
+    bench.tamper("DELETE FROM events WHERE person = 0");
     let people = count(&bench, true);
     let crash = || Command::ReportVmEvents(vec![report(1, EventKind::Crashed, 1, false)]);
     bench.by(Actor::Node(node_id(0)), crash()).unwrap();

@@ -16,8 +16,6 @@ fn bench() -> Bench {
     let capacity = Capacity { bridges: vec!["lan".parse().unwrap()], ..capacity() };
     let vlans = [("lan".parse().unwrap(), "20".parse().unwrap())].into();
     for command in [
-        Command::RaiseFeatureLevel(2),
-        Command::RaiseFeatureLevel(3),
         Command::UpdateNode { node, advertise: new_node(0).advertise, capacity, platform: None },
         Command::Host(HostCommand::Report(node, Abilities { lacks: [Ability::Tpm].into(), vlans })),
     ] {

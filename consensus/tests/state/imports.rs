@@ -71,7 +71,7 @@ fn commands_keep_their_bytes() {
 
 #[test]
 fn only_administrators_reach_the_files_of_a_host() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     bench.done(Command::CreateApiToken(Box::new(api_token(2, Role::Operator))));
     for command in &one_of_each(0, 0)[..3] {
         let reject = bench.by(Actor::Token(token_id(2)), command.clone()).unwrap_err();
@@ -85,7 +85,7 @@ fn only_administrators_reach_the_files_of_a_host() {
 
 #[test]
 fn users_disk_needs_a_pool_to_grow_or_be_recreated() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     bench.done(import(0, 0));
     assert_eq!(bench.view().reserved(node_id(0)).unwrap().disk, ByteSize::ZERO, "it takes no room in a pool");
     expect!["domain: VM vm0 has this domain or one of its disks"].assert_eq(&bench.refused(import(1, 0)));
@@ -102,7 +102,7 @@ fn users_disk_needs_a_pool_to_grow_or_be_recreated() {
 
 #[test]
 fn detaching_and_releasing_are_no_deletions() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     bench.done(import(0, 0));
     let name = || "a".parse().unwrap();
     bench.done(change(VmChange { disks: [(name(), Some(ByteSize::gib(1)))].into(), ..VmChange::default() }));

@@ -36,7 +36,6 @@ fn limited(limits: TokenLimits) -> ApiToken {
 fn bench(quota: Quota, permitted: &[&str]) -> Bench {
     let mut bench = Bench::cluster(1);
     let node = node_id(0);
-    bench.by(Actor::Node(node), Command::RaiseFeatureLevel(2)).unwrap();
     let capacity = Capacity { bridges: bridges(&["lan", "dmz"]), ..capacity() };
     let offer = Command::UpdateNode { node, advertise: new_node(0).advertise, capacity, platform: None };
     bench.by(Actor::Node(node), offer).unwrap();
@@ -175,7 +174,6 @@ fn token_event_contains_its_limits() {
 #[test]
 fn disk_that_a_restore_detaches_counts_until_it_is_gone() {
     let mut bench = bench(Quota { disk: Some(ByteSize::gib(11)), ..Quota::default() }, &[]);
-    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(3)).unwrap();
     bench.by(bearer(), create(0, 0)).unwrap();
     let record = |bench: &Bench| bench.view().vm(vm_id(0)).unwrap().unwrap();
     let (disks, name) = (Box::new(DiskSet::of(&record(&bench))), "empty".parse().unwrap());
@@ -204,11 +202,6 @@ fn from_level_4_a_scope_only_tightens_rates() {
     for rate in rates {
         let mut bench = bench(Quota::default(), &[]);
         bench.done(create(0, 0));
-        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(3)).unwrap();
-        for most in [10, 0] {
-            bench.by(bearer(), change(0, rate(most))).unwrap();
-        }
-        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(4)).unwrap();
         for most in [10, 5] {
             bench.by(bearer(), change(0, rate(most))).unwrap();
         }

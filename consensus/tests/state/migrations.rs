@@ -51,10 +51,6 @@ pub(crate) fn by(bench: &mut Bench, node: u8, command: Command) -> bool {
 pub(crate) fn with_vm() -> Bench {
     let mut bench = Bench::cluster(3);
     bench.done(create(0, 0));
-    for level in [2, 3] {
-        assert!(bench.refused(begin(1, Mode::Live)).contains("feature level 3"));
-        assert!(by(&mut bench, 0, Command::RaiseFeatureLevel(level)));
-    }
     bench
 }
 

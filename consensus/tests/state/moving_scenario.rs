@@ -16,6 +16,7 @@ use waifud_model::{
     failover::FailoverPolicy,
     ids::{SnapshotId, TaskId},
     lease::LeaseCommand,
+    level,
     migration::{CephFailover, Evacuation, Migration, MigrationCommand, MigrationPhase::*, Mode, Stay},
     replica::{Point, Replica},
     size::ByteSize,
@@ -46,7 +47,9 @@ impl Dice {
 /// VMs 2 and 3 are on Ceph. VMs 1 and 3 fail over by themselves, and the first of them has a replica.
 fn beginning() -> Vec<(Actor, Command)> {
     let mut all: Vec<_> = founding(3).into_iter().map(|command| (local(), command)).collect();
-    all.extend((2..=4).map(|level| (Actor::Node(node_id(0)), Command::RaiseFeatureLevel(level))));
+    all.extend(
+        (level::SECOND..=level::NEWEST).map(|level| (Actor::Node(node_id(0)), Command::RaiseFeatureLevel(level))),
+    );
     all.extend((0..3).map(|node| (Actor::Node(node_id(node)), set_pools(node, "1"))));
     for number in 0..4 {
         let mut new = vm(number, number % 3);

@@ -25,13 +25,6 @@ pub(crate) fn one_of_each() -> Vec<Command> {
     vec![zone("Europe/Berlin"), configure(Some(0), Some(true), Some(2))]
 }
 
-fn at_fourth_level() -> Bench {
-    let mut bench = with_vm();
-    assert!(bench.refused(zone("UTC")).contains("feature level 4"));
-    assert!(by(&mut bench, 0, Command::RaiseFeatureLevel(4)));
-    bench
-}
-
 fn stopped(n: u8, node: u8, memory: u64, disk: u64) -> Command {
     let spec = VmSpec { memory: ByteSize::gib(memory), disk: ByteSize::gib(disk), ..spec() };
     Command::CreateVm(Box::new(CreateVm { spec, desired: Desired::Stopped, ..vm(n, node) }))
@@ -43,7 +36,7 @@ fn power(n: u8, desired: Desired) -> Command {
 
 #[test]
 fn only_running_vms_count_and_a_start_can_be_refused() {
-    let mut bench = at_fourth_level();
+    let mut bench = with_vm();
     bench.done(stopped(1, 1, 5, 10));
     bench.refused(stopped(2, 1, 5, 10));
     bench.done(configure(Some(1), Some(true), None));
@@ -60,7 +53,7 @@ fn only_running_vms_count_and_a_start_can_be_refused() {
 
 #[test]
 fn replica_counts_while_its_vm_should_run() {
-    let mut bench = at_fourth_level();
+    let mut bench = with_vm();
     bench.done(configure(None, Some(true), None));
     bench.done(stopped(1, 1, 7, 10));
     bench.done(crate::replicas::replicate(Some(1)));
@@ -72,7 +65,7 @@ fn replica_counts_while_its_vm_should_run() {
 
 #[test]
 fn disks_may_add_up_to_a_multiple_of_their_pool() {
-    let mut bench = at_fourth_level();
+    let mut bench = with_vm();
     bench.refused(stopped(1, 1, 1, 150));
     bench.refused(configure(None, None, Some(0)));
     assert!(by(&mut bench, 1, configure(Some(1), None, Some(2))), "a node is not heard");
@@ -84,7 +77,7 @@ fn disks_may_add_up_to_a_multiple_of_their_pool() {
 
 #[test]
 fn node_gives_the_cluster_only_its_first_zone() {
-    let mut bench = at_fourth_level();
+    let mut bench = with_vm();
     assert!(["Asia/Tokyo", "UTC"].into_iter().all(|name| by(&mut bench, 0, zone(name))));
     assert_eq!(bench.view().settings().unwrap().time_zone.to_string(), "Asia/Tokyo");
     bench.done(zone("UTC"));

@@ -41,8 +41,6 @@ pub(crate) fn one_of_each() -> Vec<Command> {
 
 fn begun() -> Bench {
     let mut bench = with_vm();
-    assert!(bench.refused(begin()).contains("feature level 4"));
-    assert!(by(&mut bench, 0, Command::RaiseFeatureLevel(4)));
     assert!(!by(&mut bench, 0, begin()), "only an administrator may");
     bench.done(begin());
     bench

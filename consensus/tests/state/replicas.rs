@@ -49,7 +49,6 @@ fn replica_holds_the_memory_of_its_vm_until_it_ends() {
     let (mut bench, none) = (with_vm(), ByteSize::ZERO);
     bench.refused(replicate(Some(0)));
     bench.done(replicate(Some(1)));
-    assert!(bench.refused(replicate(Some(2))).contains("--off"));
     bench.done(resize(ByteSize::gib(2)));
     let held = record(&bench).spec.memory_promised() + QEMU_MEMORY;
     assert_eq!(memory(&bench), [held, held, none]);

@@ -222,16 +222,13 @@ fn opening_a_console_only_adds_an_event() {
 }
 
 #[test]
-fn deleted_vm_keeps_name_and_address_until_confirmed() {
+fn deleted_vm_frees_its_name_and_keeps_its_address() {
     let mut bench = Bench::cluster(2);
     let vm = made(&mut bench, create(1, 0));
     bench.done(Command::DeleteVm { vm: vm.id, expect: Some(Generation(1)), now: false });
     bench.done(Command::DeleteVm { vm: vm.id, expect: None, now: false });
-    assert!(
-        bench
-            .refused(Command::CreateVm(Box::new(waifud_model::command::CreateVm { id: vm_id(2), ..self::vm(1, 1) })))
-            .contains("vm1 is taken")
-    );
+    let namesake = waifud_model::command::CreateVm { id: vm_id(2), name: vm.name.clone(), ..self::vm(2, 0) };
+    assert_ne!(made(&mut bench, Command::CreateVm(Box::new(namesake))).ip, vm.ip);
     assert!(
         bench
             .refused(Command::SetPower { vm: vm.id, desired: Desired::Stopped, grace: None, expect: None, asked: None })
@@ -240,7 +237,7 @@ fn deleted_vm_keeps_name_and_address_until_confirmed() {
     let confirm = Command::ConfirmVmGone { vm: vm.id };
     assert_eq!(bench.by(Actor::Node(node_id(1)), confirm.clone()), Err(Reject::NotYours(node_id(1))));
     bench.by(Actor::Node(node_id(0)), confirm).unwrap();
-    assert_ne!(made(&mut bench, create(1, 0)).ip, vm.ip, "its address rests");
+    assert_ne!(made(&mut bench, create(3, 0)).ip, vm.ip, "its address rests");
 }
 
 #[test]
@@ -305,7 +302,7 @@ fn invalid_specs_name_the_limit() {
         cpus: 5 given; 1 to 4 are possible on node node0
         memory: 0 B given; at least 64 MiB, in whole MiB
         memory: 64.0 MiB given; at least 64 MiB, in whole MiB
-        node 0000000000000001 has 8589934592 of memory left to promise, 18446744073708503040 are wanted
+        node 0000000000000001 has 8506048512 of memory left to promise, 18446744073708503040 are wanted
         disk: 1000 bytes given; a multiple of 512 is needed
         a disk of 1 GiB is smaller than the template's 2 GiB
         node 0000000000000001 has 107374182400 of disk left to promise, 108447924224 are wanted
@@ -331,12 +328,8 @@ fn constraint_violation_is_a_reject_without_effect() {
 fn unknown_feature_level_halts_the_node() {
     let mut bench = Bench::cluster(1);
     let raise = |level| envelope(Actor::Node(node_id(0)), "raise", START, Command::RaiseFeatureLevel(level));
-    assert_eq!(bench.apply(&raise(3)).unwrap(), Err(Reject::BadFeatureLevel { wanted: 3, current: 1 }));
-    bench.apply(&raise(2)).unwrap().unwrap();
-    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(3)).unwrap();
-    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(4)).unwrap();
-    let next = envelope(Actor::Node(node_id(0)), "again", START, Command::RaiseFeatureLevel(5));
-    assert!(matches!(bench.apply(&next), Err(Halt::TooOld { wanted: 5, known: 4 })));
+    assert_eq!(bench.apply(&raise(7)).unwrap(), Err(Reject::BadFeatureLevel { wanted: 7, current: 5 }));
+    assert!(matches!(bench.apply(&raise(6)), Err(Halt::TooOld { wanted: 6, known: 5 })));
 }
 
 #[test]
@@ -366,7 +359,6 @@ fn digest_covers_every_table() {
         vendor_data: None,
         expect: None,
     })));
-    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(2)).unwrap();
     let of_templates = crate::upstreams::one_of_each(0, 1, false);
     let [claim, _, publish, .., entry, _] = &of_templates[..] else { panic!("too few commands") };
     bench.by(Actor::Node(node_id(0)), claim.clone()).unwrap();
@@ -383,7 +375,6 @@ fn digest_covers_every_table() {
     let off = waifud_model::alert::Alert::off(node_id(0), Default::default());
     let changes = waifud_model::backup::BackupCommand::ChangeAlerts(vec![waifud_model::alert::AlertChange::Open(off)]);
     bench.by(Actor::Node(node_id(0)), Command::Backup(changes)).unwrap();
-    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(4)).unwrap();
     bench.done(crate::forwards::one_of_each().remove(1));
     bench.done(crate::firewall::one_of_each().remove(0));
     bench.done(crate::reboots::one_of_each().remove(0));

@@ -280,7 +280,7 @@ fn commands() -> impl Strategy<Value = Command> {
             Command::CreateApiToken(Box::new(ApiToken { expires_at, scope, ..api_token(n, role) }))
         }),
         1 => token().prop_map(Command::RevokeApiToken),
-        1 => select(vec![0_u32, 1, 2, 3, 4, u32::MAX]).prop_map(Command::RaiseFeatureLevel),
+        1 => select(vec![0_u32, 1, 2, 3, 4, 5, u32::MAX]).prop_map(Command::RaiseFeatureLevel),
         2 => vec(any::<u8>(), 0..2).prop_map(|certificate| {
             Command::AddHttpsCa(CertificateAuthority { certificate, key: vec![1] })
         }),

@@ -26,7 +26,7 @@ fn token(n: u8) -> Actor {
 
 #[test]
 fn session_has_its_creators_rights_and_ends_with_them() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     let expires_at = Some(Timestamp(START.0 + 2 * HOUR));
     bench.done(Command::CreateApiToken(Box::new(ApiToken {
         expires_at,
@@ -45,7 +45,7 @@ fn session_has_its_creators_rights_and_ends_with_them() {
 
 #[test]
 fn links_are_limited_and_expire() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     bench.done(Command::CreateApiToken(Box::new(api_token(20, Role::Viewer))));
     assert_eq!((101..200).take_while(|n| bench.by(token(20), link(*n)).is_ok()).count(), 64);
     let later = Timestamp(START.0 + HOUR);

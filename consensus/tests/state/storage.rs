@@ -61,7 +61,7 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
 
 #[test]
 fn rerun_after_a_restore_takes_an_unused_instance() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     let rerun = SetCloudInit { vm: vm_id(0), cloud_init: Default::default(), rerun: true, expect: None };
     let rerun = Command::SetCloudInit(Box::new(rerun));
     let instances = [create(0, 0), rerun.clone(), Command::Storage(restore(0, false)), rerun].map(|command| {
@@ -73,7 +73,7 @@ fn rerun_after_a_restore_takes_an_unused_instance() {
 
 #[test]
 fn disks_must_fit_their_pool() {
-    let mut bench = Bench::second_level();
+    let mut bench = Bench::cluster(1);
     let create = |n, bytes| {
         let mut create = vm(n, 0);
         create.spec.hardware.pool = "fast".parse().unwrap();

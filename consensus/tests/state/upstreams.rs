@@ -82,7 +82,7 @@ fn by_node(bench: &mut Bench, command: TemplateCommand) -> Result<(), Reject> {
 
 #[test]
 fn only_the_present_claim_can_be_replaced_or_finished() {
-    let bench = &mut Bench::second_level();
+    let bench = &mut Bench::cluster(1);
     by_node(bench, claim(1, 1, None)).unwrap();
     by_node(bench, claim(1, 2, Some(1))).unwrap();
     for late in [claim(1, 3, None), claim(1, 3, Some(1)), publish(1, 0, Some(1), false)] {
@@ -94,7 +94,7 @@ fn only_the_present_claim_can_be_replaced_or_finished() {
 
 #[test]
 fn refresh_does_not_bring_back_a_deleted_template() {
-    let bench = &mut Bench::second_level();
+    let bench = &mut Bench::cluster(1);
     by_node(bench, publish(1, 0, None, false)).unwrap();
     bench.done(Command::DeleteTemplate { template: template(1), version: None });
     assert_eq!(by_node(bench, publish(1, 1, None, true)), Err(Reject::NoUpstream(template(1))));
@@ -103,7 +103,7 @@ fn refresh_does_not_bring_back_a_deleted_template() {
 
 #[test]
 fn versions_expire_a_week_after_their_last_vm() {
-    let bench = &mut Bench::second_level();
+    let bench = &mut Bench::cluster(1);
     let left = |bench: &mut Bench| {
         by_node(bench, TemplateCommand::Expire(template(0))).unwrap();
         bench.view().templates().unwrap().into_iter().map(|record| record.version).collect::<Vec<_>>()
@@ -125,7 +125,7 @@ fn versions_expire_a_week_after_their_last_vm() {
 
 #[test]
 fn late_refresh_does_not_replace_another_source() {
-    let bench = &mut Bench::second_level();
+    let bench = &mut Bench::cluster(1);
     let TemplateCommand::Publish(mut other) = publish(1, 0, None, false) else { panic!("another command") };
     other.job.upstream = Some(Upstream { entry: None, location: location() });
     by_node(bench, TemplateCommand::Publish(other)).unwrap();
@@ -134,7 +134,7 @@ fn late_refresh_does_not_replace_another_source() {
 
 #[test]
 fn uploads_do_not_expire_under_the_rule_for_refreshes() {
-    let bench = &mut Bench::second_level();
+    let bench = &mut Bench::cluster(1);
     by_node(bench, publish(1, 0, None, false)).unwrap();
     for v in 1..=3 {
         bench.done(Command::AddTemplateVersion(Box::new(template_version(1, v))));

@@ -14,9 +14,8 @@ use waifud_api::{
 };
 use waifud_control::ports::AgentError;
 use waifud_model::{
-    command::{Actor, Command},
+    command::Actor,
     ids::Generation,
-    level,
     observed::{VmObservation, VmState},
     scope::Scope,
     time::Timestamp,
@@ -155,7 +154,6 @@ async fn opened(node: &Node, count: usize) -> Vec<String> {
 async fn commands_and_files_are_audited() {
     let cluster = start().await;
     let node = &cluster.nodes[0];
-    node.propose_as(Actor::Node(node.app.node), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     catch_up(&cluster, node).await;
     let path = "/api/v1/vms/vm-1/file?path=/etc/secret";
     node.post("/api/v1/vms/vm-1/exec", r#"{"command":["secret"]}"#).await;

@@ -5,7 +5,7 @@ use expect_test::expect;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use waifud_api::cluster::StateDigest;
-use waifud_model::{digest::Blake3, token::Role};
+use waifud_model::{digest::Blake3, level, token::Role};
 
 #[tokio::test]
 async fn all_nodes_return_the_same_answers() {
@@ -40,7 +40,7 @@ async fn all_nodes_return_the_same_answers() {
           "answered_by": "n1",
           "ca": "4B:F5:12:2F:34:45:54:C5:3B:DE:2E:BB:8C:D2:B7:E3:D1:60:0A:D6:31:C3:85:A5:D7:CC:E2:3C:77:85:45:9A",
           "cidr": "10.77.0.0/16",
-          "feature_level": 1,
+          "feature_level": 5,
           "id": "01010101-0101-4101-8101-010101010101",
           "members": [
             {
@@ -198,7 +198,7 @@ async fn lagging_node_is_not_ready() {
 
 #[tokio::test]
 async fn cluster_is_upgraded_once_all_nodes_know_the_next_level() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::before_upgrade(3, level::FIRST).await;
     let node = &cluster.nodes[0];
     let set_level = |n: u64, level: u32| {
         node.observe(|observed| {
@@ -208,27 +208,28 @@ async fn cluster_is_upgraded_once_all_nodes_know_the_next_level() {
     };
     set_level(1, 2);
     set_level(2, 2);
+    set_level(3, 1);
     let early = node.post("/api/v1/cluster/upgrade", "").await.json();
     let reason = "it runs 0.1.0";
-    assert_eq!(early, json!({ "feature_level": 1, "newest": 4, "waits_for": [{ "node": "n3", "reason": reason }] }));
+    assert_eq!(early, json!({ "feature_level": 1, "newest": 5, "waits_for": [{ "node": "n3", "reason": reason }] }));
     set_level(3, 2);
     let trial = node.post("/api/v1/cluster/upgrade?dry_run=true", "").await.json();
-    assert_eq!(trial, json!({ "feature_level": 1, "newest": 4, "waits_for": [] }));
+    assert_eq!(trial, json!({ "feature_level": 1, "newest": 5, "waits_for": [] }));
     let done = node.post("/api/v1/cluster/upgrade", "").await.json();
     assert_eq!((&done["feature_level"], &done["waits_for"][0]["reason"]), (&json!(2), &json!("it runs 0.2.0")));
-    (1..=3).for_each(|n| set_level(n, 4));
+    (1..=3).for_each(|n| set_level(n, 5));
     let done = node.post("/api/v1/cluster/upgrade", "").await.json();
-    assert_eq!(done, json!({ "feature_level": 4, "newest": 4, "waits_for": [] }));
+    assert_eq!(done, json!({ "feature_level": 5, "newest": 5, "waits_for": [] }));
 
     set_level(3, 1);
-    assert_eq!(node.get("/api/v1/nodes/n3").await.json()["needs_version"], "0.4.0");
+    assert_eq!(node.get("/api/v1/nodes/n3").await.json()["needs_version"], "0.5.0");
     assert_eq!(node.get("/api/v1/nodes/n2").await.json()["needs_version"], Value::Null);
-    expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.1.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.4.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
+    expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.1.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.5.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
     node.observe(|observed| {
         Arc::make_mut(observed.nodes.get_mut(&node_id(3)).unwrap()).halted = Some("too old".into())
     });
     let halted = &node.get("/api/v1/cluster").await.json()["advice"][0];
-    assert_eq!([&halted["code"], &halted["remedy"]], ["node_halted", "install waifud 0.4.0 on n3"]);
+    assert_eq!([&halted["code"], &halted["remedy"]], ["node_halted", "install waifud 0.5.0 on n3"]);
 }
 
 #[tokio::test]

@@ -93,7 +93,6 @@ async fn check_if_none_match(node: &Node, path: &str) -> Result<(), String> {
 async fn matching_if_none_match_returns_not_modified() {
     let cluster = with_objects().await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_to_newest(node).await;
     let operations = taking(node, "If-None-Match").await;
     assert!(operations.len() >= 17, "{operations:?}");
     for (path, _, operation) in &operations {
@@ -154,7 +153,6 @@ async fn all_json_endpoints_support_if_none_match() {
 async fn stale_if_match_is_rejected_by_every_operation() {
     let cluster = with_objects().await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_to_newest(node).await;
     let operations = taking(node, "If-Match").await;
     assert!(operations.len() >= 16, "{operations:?}");
     for (path, method, _) in operations {

@@ -7,7 +7,6 @@ use waifud_api::disk::HostDisk;
 use waifud_model::{
     command::{Actor, Command},
     ids::VmId,
-    level,
     vm::Vm,
 };
 
@@ -50,9 +49,6 @@ async fn undelete_restores_the_vm_through_any_node() {
     assert_eq!((unknown.status.as_u16(), unknown.problem().code.as_str()), (404, "no_such_vm"));
     *owner.disks.files.lock().unwrap() = vec![disk("n2", &vm, HostDisk::DELETED)];
     owner.disks.deleted.lock().unwrap().insert(id, vm.clone());
-    let early = asked.post("/api/v1/vms/web-1/undelete", "").await;
-    assert!(early.problem().detail.contains("older version"), "{}", early.text());
-    owner.propose_as(node, "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     let back = asked.post("/api/v1/vms/web-1/undelete", "").await;
     assert_eq!(back.status.as_u16(), 201, "{}", back.text());
     for field in ["id", "ip", "node", "desired", "disk"] {

@@ -43,9 +43,6 @@ async fn dry_run_refuses_what_the_change_refuses() {
     // With two reasons to refuse a change, the answer depends on the order of the checks.
     assert_eq!(refusals(node, Some("\"1\""), &changes).await, ["stale", "invalid", "stale", "stale"]);
     assert_eq!(refusals(node, None, &changes).await, ["invalid", "invalid", "protected", "protected"]);
-    // The cluster's feature level is too low for this setting.
-    let machine = [(Method::PATCH, "", r#"{"machine":"pc-q35-7.2"}"#)];
-    assert_eq!(refusals(node, None, &machine).await, ["invalid"]);
 
     node.call(json(Method::PATCH, "/api/v1/vms/web-1", r#"{"protected":false}"#)).await;
     assert_eq!(node.call(delete("/api/v1/vms/web-1")).await.status, 202);

@@ -88,10 +88,25 @@ async fn event_list_pages_forward_and_ends_with_the_newest() {
                 "field": "imds",
                 "new": "any",
                 "old": null
+              },
+              {
+                "field": "memory_max",
+                "new": "1 GiB",
+                "old": "none"
+              },
+              {
+                "field": "multiqueue",
+                "new": "true",
+                "old": "false"
+              },
+              {
+                "field": "generation_id",
+                "new": "true",
+                "old": "false"
               }
             ],
             "command": "create_vm",
-            "id": "4.0",
+            "id": "8.0",
             "kind": "created",
             "subject": {
               "id": "ec200001-0000-4004-8000-000100000004",

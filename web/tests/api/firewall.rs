@@ -1,13 +1,12 @@
 //! What the API says of the firewall, and the limits of a token for throw-away VMs.
 
 use crate::{
-    fixture::{Cluster, Node, get, json, node_id},
+    fixture::{Cluster, Node, get, json},
     limits::{bearer, refused, web_vm},
 };
 use expect_test::expect;
 use http::Method;
 use serde_json::{Value, json as value};
-use waifud_model::command::{Actor, Command};
 
 const RULES: &str = "/api/v1/net/rules";
 
@@ -15,9 +14,6 @@ const RULES: &str = "/api/v1/net/rules";
 async fn cluster() -> Cluster {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    for level in 2..=4 {
-        node.propose_as(Actor::Node(node_id(1)), &format!("level {level}"), Command::RaiseFeatureLevel(level)).await;
-    }
     for (name, app, team) in [("web", "web", "web"), ("db", "db", "web"), ("shop", "web", "shop")] {
         let made = node.post("/api/v1/vms", &web_vm(name, value!({ "labels": { "app": app, "team": team } }))).await;
         assert!(made.status.is_success(), "{}", made.text());

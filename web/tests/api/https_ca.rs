@@ -2,21 +2,14 @@
 
 use crate::fixture::Cluster;
 use serde_json::json;
-use waifud_model::{
-    command::{Actor, Command},
-    level,
-};
 
 #[tokio::test]
 async fn https_ca_is_replaced_in_two_steps() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let (add, retire) = ("/api/v1/cluster/https-ca", "/api/v1/cluster/https-ca/retire");
-    let early = node.post(add, "").await;
-    assert!(early.problem().detail.contains("older version"), "{}", early.text());
     let old = node.get("/api/v1/cluster").await.json()["ca"].clone();
 
-    node.propose_as(Actor::Node(node.app.node), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     let refused = node.post(retire, "").await;
     assert_eq!(refused.problem().code.as_str(), "invalid", "{}", refused.text());
     let added = node.post(add, "").await.json();

@@ -1,14 +1,10 @@
 //! A name is no identity, and a refusal is true.
 
-use crate::fixture::{Cluster, DEADLINE, Node, delete, json};
+use crate::fixture::{Cluster, Node, delete, json};
 use axum::body::Body;
 use futures::future::join_all;
 use http::{Method, Request};
 use std::collections::{BTreeMap, BTreeSet};
-use waifud_model::{
-    command::{Actor, Command},
-    level,
-};
 
 async fn create(node: &Node, name: &str) -> (String, String) {
     let made = node.post("/api/v1/vms", &format!(r#"{{"name":"{name}","template":"tiny","memory":"64M"}}"#)).await;
@@ -98,16 +94,6 @@ async fn only_a_burst_draws_lots_among_equal_nodes() {
 #[tokio::test]
 async fn vms_that_are_created_at_once_through_different_nodes_are_spread() {
     let cluster = Cluster::start(3).await;
-    let first = &cluster.nodes[0];
-    for level in [level::SECOND, level::THIRD] {
-        first
-            .propose_as(Actor::Node(first.app.node), &format!("level-{level}"), Command::RaiseFeatureLevel(level))
-            .await;
-    }
-    let applied = first.consensus.applied().borrow().index;
-    for node in &cluster.nodes {
-        assert!(node.consensus.wait_applied(applied, DEADLINE).await);
-    }
     let made = join_all(cluster.nodes.iter().map(|node| node.post("/api/v1/vms", r#"{"template":"tiny"}"#))).await;
     let vms: Vec<_> = made.iter().map(|made| made.json()["vm"].clone()).collect();
     assert_eq!(vms.iter().map(|vm| vm["node"].as_str().unwrap()).collect::<BTreeSet<_>>().len(), 3, "{vms:?}");

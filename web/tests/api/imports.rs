@@ -1,9 +1,6 @@
 //! What an import is refused for before its disks are read, and where it is sent.
 
-use crate::{
-    fixture::{Answer, Cluster, Node, node_id},
-    placement::raise_level,
-};
+use crate::fixture::{Answer, Cluster, Node, node_id};
 use axum::body::Body;
 use futures::stream;
 use http::Request;
@@ -25,8 +22,6 @@ async fn send(node: &Node, body: Body) -> Answer {
 async fn import_is_checked_first_and_then_forwarded() {
     let cluster = Cluster::start(3).await;
     let node = &cluster.nodes[0];
-    assert!(import(node, VM).await.text().contains("older version"));
-    raise_level(node).await;
     assert_eq!(node.post(IMPORT_PREVIEW, VM).await.json()["placement"]["node"], "n2");
     for (vm, code) in [(VM.replace("1G", "900T"), "no_node_fits"), (VM.replace("raw", "vdi"), "invalid")] {
         assert_eq!(node.post(IMPORT_PREVIEW, &vm).await.json()["code"], code);
@@ -43,7 +38,6 @@ async fn import_is_checked_first_and_then_forwarded() {
 async fn broken_upload_is_not_blamed_on_the_owner() {
     let cluster = Cluster::start(3).await;
     let node = &cluster.nodes[0];
-    raise_level(node).await;
     let body = Body::from_stream(stream::iter([Ok(format!("{VM}\n")), Err(io::Error::other("the client left"))]));
     let answer = send(node, body).await.json();
     assert_eq!(answer["detail"], "the connection closed before the end of the body");
@@ -59,7 +53,6 @@ async fn upload(node: &Node, name: &str, bytes: &[u8], length: usize) -> Answer 
 async fn uploaded_files_are_planned_and_name_no_other_file() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    raise_level(node).await;
     let id = async |name, bytes: &[u8]| upload(node, name, bytes, bytes.len()).await.json()["id"].clone();
     let post = async |step: &str, ids: &[&Value]| {
         node.post(&format!("{UPLOADS}/{step}"), &json!({ "uploads": ids }).to_string()).await

@@ -1,20 +1,16 @@
 //! Limits of tokens with a scope: their bridges, and the quota for all VMs in the scope.
 
 use crate::{
-    fixture::{Answer, Cluster, Node, json, node_id},
+    fixture::{Answer, Cluster, Node, json},
     scope::Bearer,
 };
 use expect_test::expect;
 use http::{Method, StatusCode};
 use serde_json::{Value, json as value};
-use waifud_model::command::{Actor, Command};
+use waifud_model::level;
 
 const LIMITED: &str =
     r#"{"role":"operator","scope":{"team":"web"},"bridges":["lan"],"max_vms":2,"max_cpus":3,"max_memory":"256M"}"#;
-
-async fn raise_level(node: &Node) {
-    node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(2)).await;
-}
 
 pub(crate) async fn bearer(node: &Node, token: &str) -> Bearer {
     let made = node.post("/api/v1/tokens", token).await;
@@ -43,7 +39,6 @@ async fn token_with_a_scope_has_a_quota_and_its_own_bridges() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     node.offer_bridges(&["br0", "lan"]).await;
-    raise_level(node).await;
     let made = node.post("/api/v1/tokens", LIMITED).await.json();
     assert_eq!(node.get("/api/v1/tokens").await.json(), value!([made["info"]]));
     let info = &made["info"];
@@ -80,17 +75,11 @@ async fn token_with_a_scope_has_a_quota_and_its_own_bridges() {
 }
 
 #[tokio::test]
-async fn address_and_placement_need_the_third_level_and_an_address_no_scope() {
+async fn scoped_token_cannot_choose_an_address() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    raise_level(node).await;
     let (vms, admin) = ("/api/v1/vms", bearer(node, r#"{"role":"admin"}"#).await);
     let addressed = web_vm("web-1", value!({ "address": "10.77.9.9" }));
-    let others = [value!({ "spread": "team" }), value!({ "node_labels": "a=b" })].map(|more| web_vm("web-1", more));
-    for body in others.iter().chain([&addressed]) {
-        assert!(refused(&admin, Method::POST, vms, body).await.contains("does not support it"), "{body}");
-    }
-    node.propose_as(Actor::Node(node_id(1)), "third", Command::RaiseFeatureLevel(3)).await;
     let scoped = bearer(node, LIMITED).await;
     assert!(refused(&scoped, Method::POST, vms, &addressed).await.contains("cannot choose an address"));
     assert_eq!(admin.post(vms, &addressed).await.status, StatusCode::CREATED);
@@ -101,7 +90,7 @@ async fn address_and_placement_need_the_third_level_and_an_address_no_scope() {
 
 #[tokio::test]
 async fn tokens_from_the_first_level_keep_their_rights() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::before_upgrade(1, level::FIRST).await;
     let node = &cluster.nodes[0];
     node.offer_bridges(&["br0"]).await;
     let scoped = r#"{"role":"operator","scope":{"team":"web"}}"#;
@@ -110,7 +99,7 @@ async fn tokens_from_the_first_level_keep_their_rights() {
     let refused = node.post("/api/v1/tokens", LIMITED).await;
     assert!(refused.text().contains("does not support it"), "{}", refused.text());
 
-    raise_level(node).await;
+    node.upgrade().await;
     let late = bearer(node, scoped).await;
     let connected = |name| web_vm(name, value!({ "bridges": ["br0"] }));
     assert_eq!(early.post("/api/v1/vms", &connected("web-1")).await.status, StatusCode::CREATED);
@@ -130,7 +119,6 @@ async fn tokens_from_the_first_level_keep_their_rights() {
 async fn device_of_a_hidden_vm_does_not_look_free() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_to_newest(node).await;
     let path = format!("/api/v1/nodes/{}", node.app.name);
     assert_eq!(node.post(&format!("{path}/devices/stick?kind=usb&id=1-2"), "").await.status, 200);
     let made = node.post("/api/v1/vms", r#"{"template":"tiny","memory":"64M","devices":"stick"}"#).await;

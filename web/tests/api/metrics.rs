@@ -10,7 +10,6 @@ use waifud_model::{
     backup::{Access, BackupCommand},
     command::{Actor, Command},
     ids::SnapshotId,
-    level,
     migration::MigrationCommand,
     replica::Point,
     scope::Scope,
@@ -73,10 +72,8 @@ async fn alerts_and_dashboard_use_existing_metrics() {
         rate: None,
         read_only: false,
     };
-    node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "target", Command::Backup(target)).await;
     // The same holds for replicas.
-    node.propose_as(Actor::Node(node_id(1)), "third", Command::RaiseFeatureLevel(level::THIRD)).await;
     let replicated = node.call(Request::put("/api/v1/vms/web-1/replica").body(Body::empty()).unwrap()).await;
     assert_eq!(replicated.status, 200, "{}", replicated.text());
     assert!(node.consensus.wait_applied(replicated.header("waifu-index").parse().unwrap(), DEADLINE).await);

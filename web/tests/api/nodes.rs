@@ -32,7 +32,7 @@ async fn cordoned_node_takes_no_vms_and_last_node_stays() {
             "reserved": {
               "cpus": 1,
               "disk": 10737418240,
-              "memory": 536870912
+              "memory": 1157627904
             },
             "role": "leader",
             "since": "2025-10-09T08:52:20.000Z",

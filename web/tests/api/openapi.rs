@@ -9,8 +9,8 @@ use tokio::{net::TcpListener, process::Command};
 use waifud_model::{command::Actor, scope::Scope, token::Role};
 use waifud_web::Caller;
 
-/// The document of the first release.
-const RELEASED: &str = include_str!("../../../tests/released/415722a/openapi.json");
+/// The document of the last release.
+const RELEASED: &str = include_str!("../../../tests/released/4fdd1a4/openapi.json");
 
 /// All operations by their ids.
 fn operations(document: &Value) -> BTreeMap<String, Vec<(String, &Value)>> {

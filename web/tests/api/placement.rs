@@ -9,17 +9,6 @@ use waifud_model::{
     node::Platform,
 };
 
-pub(crate) async fn raise_level(node: &Node) {
-    let raise = Command::RaiseFeatureLevel(level::SECOND);
-    node.propose_as(Actor::Node(node.app.node), "level", raise).await;
-}
-
-pub(crate) async fn raise_to_newest(node: &Node) {
-    for level in level::SECOND..=level::NEWEST {
-        node.propose_as(Actor::Node(node.app.node), &format!("level-{level}"), Command::RaiseFeatureLevel(level)).await;
-    }
-}
-
 /// Reports what the node can give to its guests, and waits until `other` has applied it.
 async fn report(node: &Node, cpu_model: &str, machine: &str, other: &Node) {
     let nodes = node.consensus.read(|view| view.nodes()).await.unwrap();
@@ -58,8 +47,6 @@ async fn node_that_does_not_answer_gets_no_vm() {
 async fn new_vm_can_grow_and_outgrow_its_maximum() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    assert_eq!(created(node, r#"{"template":"tiny","name":"old"}"#).await.get("memory_max"), None);
-    raise_level(node).await;
     let vm = created(node, r#"{"template":"tiny","name":"new","memory":"512M"}"#).await;
     assert_eq!(vm["memory_max"], 1_u64 << 30);
     let grown = node.call(json(Method::PATCH, "/api/v1/vms/new", r#"{"memory":"2G"}"#)).await;
@@ -70,7 +57,6 @@ async fn new_vm_can_grow_and_outgrow_its_maximum() {
 async fn new_vm_gets_the_hardware_that_all_nodes_have() {
     let cluster = Cluster::start(2).await;
     let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
-    raise_level(first).await;
     report(first, "x86-64-v3.spec-ctrl.ssbd", "pc-q35-10.0", second).await;
     report(second, "x86-64-v2-AES.ssbd", "pc-q35-9.2", first).await;
     let vm = created(first, r#"{"template":"tiny"}"#).await;
@@ -90,7 +76,6 @@ async fn new_vm_gets_the_hardware_that_all_nodes_have() {
 async fn hardware_that_cannot_start_is_refused() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    raise_level(node).await;
     report(node, "x86-64-v2-AES", "pc-q35-9.2", node).await;
     assert_eq!(node.upload("rocky-10", b"rocky image").await.status.as_u16(), 201);
     created(node, r#"{"template":"tiny","name":"a"}"#).await;
@@ -107,11 +92,9 @@ async fn hardware_that_cannot_start_is_refused() {
 }
 
 #[tokio::test]
-async fn chosen_node_is_asked_since_the_fourth_level() {
+async fn chosen_node_is_asked() {
     let cluster = Cluster::start(2).await;
     let node = &cluster.nodes[0];
-    created(node, r#"{"template":"tiny","name":"a","cpu_model":"Unknown"}"#).await;
-    raise_to_newest(node).await;
     let refused = node.post("/api/v1/vms", r#"{"template":"tiny","cpu_model":"Unknown"}"#).await;
     assert_eq!(refused.problem().detail.matches("cannot start the guest: Unknown CPU model").count(), 2);
     let unasked = node.post("/api/v1/vms", r#"{"template":"tiny","cpu_model":"Silent"}"#).await.json();
@@ -121,7 +104,7 @@ async fn chosen_node_is_asked_since_the_fourth_level() {
 
 #[tokio::test]
 async fn only_new_and_upgraded_vms_get_todays_hardware() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::before_upgrade(2, level::FIRST).await;
     let [node, other] = [&cluster.nodes[0], &cluster.nodes[1]];
     let hardware = |vm: Value| {
         ["cpu_model", "cpu_features", "multiqueue", "generation_id"].map(|field| vm[field].to_string()).join(" ")
@@ -130,7 +113,7 @@ async fn only_new_and_upgraded_vms_get_todays_hardware() {
     let upgrade = r#"{"upgrade_hardware":true}"#;
     created(node, r#"{"template":"tiny","name":"old","node":"n1"}"#).await;
     assert!(set("old", upgrade).await.problem().detail.contains("older version"));
-    raise_to_newest(node).await;
+    node.upgrade().await;
     report(node, "x86-64-v3.ssbd+pclmulqdq,sha-ni", "pc-q35-7.2", other).await;
     assert_eq!(hardware(set("old", r#"{"cpus":1}"#).await.json()), r#""host" null false false"#);
     let todays = r#""x86-64-v3.ssbd" "pclmulqdq,sha-ni" true true"#;

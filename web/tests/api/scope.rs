@@ -287,7 +287,6 @@ async fn every_api_operation_has_a_scope_rule() {
 async fn vm_outside_the_scope_is_not_found() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_to_newest(node).await;
     let bearer = Bearer::of(node, "operator").await;
     make(node, "web-1", "web").await;
     let other = make(node, "db-1", "db").await.id.to_string();
@@ -332,7 +331,6 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let bearer = Bearer::of(node, "operator").await;
-    crate::placement::raise_level(node).await;
     make(node, FOREIGN_VM, FOREIGN_VM).await;
     let schedule = format!(r#"{{"vm":"{FOREIGN_VM}","every":"1d","keep":"2d"}}"#);
     assert_eq!(node.call(request("put", "/api/v1/snapshot-schedules", &schedule)).await.status, StatusCode::OK);
@@ -401,7 +399,6 @@ async fn lists_show_only_vms_in_the_scope() {
 async fn schedules_stay_within_the_scope() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_level(node).await;
     let bearer = Bearer::of(node, "operator").await;
     make(node, "web-1", "web").await;
     make(node, "db-1", "db").await;

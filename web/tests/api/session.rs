@@ -86,7 +86,6 @@ async fn cookie_works_only_for_the_nodes_own_pages() {
 async fn link_works_once_on_any_node_with_its_creators_rights() {
     let cluster = Cluster::start(3).await;
     let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
-    crate::placement::raise_level(first).await;
     let token = secret(&first.post("/api/v1/tokens", r#"{"role":"viewer","scope":{"team":"web"}}"#).await);
     let created = Bearer::with(first, &token).post("/api/v1/session/links", "").await;
     let link = secret(&created);

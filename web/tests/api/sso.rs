@@ -22,7 +22,6 @@ async fn admin(node: &Node, method: Method, path: &str, body: Value) -> Answer {
 
 async fn set_up(nodes: u64, key: &Key) -> (Cluster, Provider) {
     let (cluster, provider) = (Cluster::start(nodes).await, Provider::start(key).await);
-    crate::placement::raise_to_newest(&cluster.nodes[0]).await;
     let settings =
         json!({ "issuer": provider.issuer, "client_id": "waifud", "urls": [OWN.1], "client_secret": "s3cret" });
     let rule = json!({ "group": "admins", "rights": { "role": "admin" } });

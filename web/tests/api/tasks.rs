@@ -2,7 +2,6 @@
 
 use crate::{
     fixture::{Answer, Cluster, delete, get, node_id},
-    placement::raise_level,
     scope::{Bearer, make},
 };
 use std::{sync::Arc, time::Duration};
@@ -67,7 +66,6 @@ async fn list_names_the_nodes_that_do_not_answer() {
 async fn scope_hides_the_tasks_of_other_objects() {
     let cluster = Cluster::start(2).await;
     let node = &cluster.nodes[0];
-    raise_level(node).await;
     let objects = [
         Object::Vm(make(node, "mine", "web").await.id),
         Object::Vm(make(node, "other", "db").await.id),
@@ -89,7 +87,6 @@ async fn scope_hides_the_tasks_of_other_objects() {
 async fn download_leaves_its_result_without_the_secret() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    raise_level(node).await;
     node.post("/api/v1/templates/good/versions", r#"{"url":"https://images.test/a?secret"}"#).await;
     node.post("/api/v1/templates/bad/versions", r#"{"url":"https://other.test/a?secret"}"#).await;
     let all = node.get(ALL).await;

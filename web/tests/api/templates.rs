@@ -9,6 +9,7 @@ use waifud_control::ports::ImageCopies;
 use waifud_model::{
     command::{Actor, Command},
     digest::Blake3,
+    level,
     name::TemplateName,
     template::{Source, TemplateVersion},
 };
@@ -27,6 +28,7 @@ async fn template_versions_can_be_added_and_deleted() {
             "n1"
           ],
           "sha256": "22896bcbc3d1c76a0b90c4c3523dbea532ad63196fafdbd52cced52200d3dae4",
+          "sha512": "22222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222222",
           "size": 5,
           "template": "debian-12",
           "url": null,
@@ -174,7 +176,6 @@ async fn secrets_in_template_urls_are_neither_stored_nor_shown() {
 async fn checksums_are_read_again_if_the_image_was_just_replaced() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_level(node).await;
     let list = |bytes: &[u8]| format!("{}  a+b.raw", Blake3::of(bytes));
     *node.images.texts.lock().unwrap() = vec![list(b"older"), list(b"a%2Bb.raw")];
     let body = r#"{"url":"https://images.test/a%2Bb.raw","sums":"https://images.test/SUMS"}"#;
@@ -193,7 +194,7 @@ async fn https_download_without_a_checksum_causes_a_warning() {
 
 #[tokio::test]
 async fn system_of_an_image_waits_for_the_feature_level() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::before_upgrade(1, level::FIRST).await;
     let node = &cluster.nodes[0];
     let add = || node.post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a","user":"ops"}"#);
     let change = || node.call(json(Method::PATCH, "/api/v1/templates/tiny", r#"{"user":"ops"}"#));
@@ -201,7 +202,7 @@ async fn system_of_an_image_waits_for_the_feature_level() {
         assert!(refused.text().contains("cluster upgrade"), "{}", refused.text());
     }
     assert!(!node.images.held.lock().unwrap().contains(&Blake3::of(b"a")), "nothing is downloaded in vain");
-    crate::placement::raise_level(node).await;
+    node.upgrade().await;
     for accepted in [add().await, change().await] {
         assert_eq!(accepted.json()["user"], "ops");
     }
@@ -211,7 +212,6 @@ async fn system_of_an_image_waits_for_the_feature_level() {
 async fn refresh_without_new_content_writes_nothing_to_the_log() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_level(node).await;
     let sum = Blake3::of(b"a").to_string();
     *node.images.texts.lock().unwrap() = [&sum, &sum, "b-1", "b-1", "b-1 b-2"].map(str::to_owned).into();
     let refresh = async || node.post("/api/v1/templates/a/refresh", "").await.json();
@@ -228,7 +228,6 @@ async fn refresh_without_new_content_writes_nothing_to_the_log() {
 async fn url_with_a_secret_is_not_kept_for_refreshes() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_level(node).await;
     let added = node.post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a?hunter2"}"#).await;
     assert!(added.text().contains("cannot be refreshed"), "{}", added.text());
     let state = node.consensus.read(|view| view.whole()).await.unwrap();

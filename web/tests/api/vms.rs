@@ -53,7 +53,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "failover": "manual",
             "firmware": "bios",
             "generation": 1,
-            "generation_id": false,
+            "generation_id": true,
             "guest_id": "ec200001-0000-4004-8000-000100000004",
             "id": "ec200001-0000-4004-8000-000100000004",
             "imds": "any",
@@ -64,7 +64,8 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             },
             "mac": "52:54:0a:4d:00:02",
             "memory": 1073741824,
-            "multiqueue": false,
+            "memory_max": 2147483648,
+            "multiqueue": true,
             "name": "web-1",
             "nested": false,
             "node": "n1",
@@ -263,8 +264,9 @@ async fn dry_run_creates_no_vm() {
             "disk_bus": "virtio",
             "disk_iops": 0,
             "firmware": "bios",
-            "generation_id": false,
-            "multiqueue": false,
+            "generation_id": true,
+            "memory_max": 2147483648,
+            "multiqueue": true,
             "nested": false,
             "os": "other",
             "pool": "default",
@@ -319,11 +321,11 @@ async fn placement_error_gives_the_reason_for_each_node() {
         409
         {
           "code": "no_node_fits",
-          "detail": "node n1 cannot take the VM: it has 8 GiB of memory unallocated (stopped VMs keep theirs), 64 GiB are needed",
+          "detail": "node n1 cannot take the VM: it has 7.9 GiB of memory unallocated (stopped VMs keep theirs), 64 GiB are needed",
           "nodes": [
             {
               "node": "n1",
-              "reason": "has 8 GiB of memory unallocated (stopped VMs keep theirs), 64 GiB are needed"
+              "reason": "has 7.9 GiB of memory unallocated (stopped VMs keep theirs), 64 GiB are needed"
             }
           ],
           "remedy": "choose a smaller VM, or delete one: waifuctl node list shows what is allocated. Stopped VMs take no memory after: waifuctl node set n1 --count-memory running",
@@ -485,7 +487,6 @@ async fn reachable_owner_starts_and_stops_vms_without_quorum() {
 async fn uefi_vm_with_a_bios_cd_gets_a_warning() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_to_newest(node).await;
     assert_eq!(node.upload("old", BIOS_CD).await.status, 201);
     for (firmware, is_warned) in [("uefi", true), ("bios", false)] {
         let body = format!(r#"{{"name":"{firmware}","template":"old","firmware":"{firmware}"}}"#);

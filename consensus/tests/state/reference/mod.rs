@@ -331,7 +331,7 @@ impl Reference {
             Command::RaiseFeatureLevel(wanted) => {
                 let cluster = self.state.cluster.as_mut().unwrap();
                 // Other tests cover the levels that halt a build.
-                if !matches!((cluster.feature_level, *wanted), (1, 2) | (2, 3) | (3, 4)) {
+                if !matches!((cluster.feature_level, *wanted), (1, 2) | (2, 3) | (3, 4) | (4, 5)) {
                     return Err(Reject::BadFeatureLevel { wanted: *wanted, current: cluster.feature_level });
                 }
                 cluster.feature_level = *wanted;

@@ -31,7 +31,7 @@ pub(super) async fn check(world: &mut World) -> Result<Option<String>> {
             return Ok(Some(problem));
         }
     }
-    world.raise_level().await?;
+    world.raise_level(waifud_model::level::NEWEST).await?;
     let deadline = Instant::now() + SETTLED;
     loop {
         if let Some(violation) = world.check().await? {

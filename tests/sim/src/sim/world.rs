@@ -117,10 +117,12 @@ impl World {
             person: None,
         };
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
+        // Some clusters are in the middle of an upgrade from the last release until everything is repaired.
+        let level = if self.rng.permille(700) { level::NEWEST } else { level::NEWEST - 1 };
+        self.raise_level(level).await?;
         for host in &hosts[1..] {
             let mut new = join_data(host.number)?;
             if self.witness == Some(host.id) {
-                self.raise_level().await?;
                 new.capacity = Capacity::of_witness(new.capacity.arch);
             }
             self.start(host).await?;
@@ -132,19 +134,15 @@ impl World {
         let mut status = self.handle(founder.id)?.status();
         let ready = status.wait_for(|status| status.voters.len() == voters && !status.membership_changing);
         tokio::time::timeout(VOTERS_READY, ready).await.context("the nodes do not become voters")??;
-        // The other clusters keep an older feature level until everything is repaired.
-        if self.rng.permille(700) {
-            self.raise_level().await?;
-        }
         Ok(())
     }
 
-    /// Raises the cluster's feature level to the newest one.
-    pub(crate) async fn raise_level(&mut self) -> Result<()> {
+    /// Raises the cluster's feature level, unless it is that high already.
+    pub(crate) async fn raise_level(&mut self, wanted: u32) -> Result<()> {
         let node = *self.running().first().context("no node runs")?;
         let handle = self.handle(node)?.clone();
         let level = handle.applied().borrow().level;
-        for level in level + 1..=level::NEWEST {
+        for level in level + 1..=wanted {
             let key = format!("level-{level}-{}", self.rng.number());
             let request = RequestKey { body: Blake3::of(key.as_bytes()), key, origin: Origin::Internal };
             let command = Command::RaiseFeatureLevel(level);

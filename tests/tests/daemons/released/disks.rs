@@ -1,10 +1,15 @@
 //! The disks, snapshots, deleted VM, backups and replica of a release still have their data. The first 64 KiB of each disk are
 //! filled with one byte.
 
-use super::unpack;
+use super::{text, unpack};
 use crate::lines::{ctl, shows};
-use anyhow::{Context as _, Result};
-use std::path::Path;
+use anyhow::{Context as _, Result, bail};
+use serde_json::Value;
+use std::{
+    fs::{self, File},
+    path::Path,
+    time::{Duration, UNIX_EPOCH},
+};
 use tempfile::TempDir;
 use waifud_api::task::Task;
 use waifud_tests::{
@@ -26,6 +31,26 @@ pub(super) fn mount_repository(lab: &Lab, release: &Path) -> Result<Option<TempD
         host.exec("mount", ["--bind".as_ref(), "--mkdir".as_ref(), dir.path().as_os_str(), TARGET.as_ref()])?;
     }
     Ok(Some(dir))
+}
+
+/// An archive keeps whole seconds, so waifud would take the files of snapshots for changed. This puts the fractions back.
+pub(super) fn restore_times(host: &Host) -> Result<()> {
+    let pool = host.path("/var/lib/waifud/volumes");
+    if !pool.exists() {
+        return Ok(());
+    }
+    for entry in fs::read_dir(&pool)? {
+        let path = entry?.path();
+        if !path.to_string_lossy().ends_with(".tree.json") {
+            continue;
+        }
+        let tree: Value = serde_json::from_slice(&fs::read(path)?)?;
+        for (file, stamp) in tree["stamps"].as_object().into_iter().flatten() {
+            let written = Duration::from_nanos(stamp["written_ns"].as_u64().context("a stamp has no time")?);
+            File::open(pool.join(file))?.set_modified(UNIX_EPOCH + written)?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn are_whole(cluster: &Cluster) -> Result<()> {
@@ -62,7 +87,7 @@ pub(super) async fn moved_vm_is_whole(cluster: &Cluster) -> Result<()> {
     copy_holds(cluster, "moved@before", &[31]).await
 }
 
-pub(super) async fn incremental_backups_are_whole(cluster: &Cluster) -> Result<()> {
+pub(super) async fn incremental_backups_are_whole(cluster: &Cluster, release: &Path) -> Result<()> {
     // No command reads a checkpoint. Its file is below the disk's own, and that of the replica's point.
     let kept = cluster.client(1).vm(&"kept".parse()?).await?.value.id;
     file_holds(cluster.host(1), &cluster.host(1).root_files(kept)?[2], 23)?;
@@ -73,7 +98,11 @@ pub(super) async fn incremental_backups_are_whole(cluster: &Cluster) -> Result<(
     let read = &reads.max_by_key(|line| line.at.0).context("no backup has logged what it read")?.text;
     assert!(read.ends_with("MiB"), "today's backup does not continue from the checkpoint: {read}");
 
-    for (backup, byte) in [("edb51e1f", 22), ("4c8863ed", 22), ("e7cbcdfb", 23), ("kept", 24)] {
+    let listed: Vec<Value> = serde_json::from_str(&text(release, "state/backup-list.json")?)?;
+    let of_kept = listed.iter().filter(|backup| backup["vm"] == "kept");
+    let ids: Vec<&str> = of_kept.filter_map(|backup| backup["id"].as_str()?.get(..8)).collect();
+    let [first, second, third] = ids[..] else { bail!("the release has other backups of kept: {ids:?}") };
+    for (backup, byte) in [(first, 22), (second, 22), (third, 23), ("kept", 24)] {
         ctl(cluster, &format!("backup restore {backup} --as from-{backup} --no-start"))?;
         holds(cluster, &format!("from-{backup}"), &[byte]).await?;
     }
@@ -101,7 +130,7 @@ pub(super) async fn replica_is_whole(cluster: &mut Cluster) -> Result<()> {
     copy_holds(cluster, "kept@early", &[21]).await
 }
 
-async fn copy_holds(cluster: &Cluster, source: &str, bytes: &[u8]) -> Result<()> {
+pub(super) async fn copy_holds(cluster: &Cluster, source: &str, bytes: &[u8]) -> Result<()> {
     let name = format!("of-{}", source.replace('@', "-"));
     ctl(cluster, &format!("copy {source} {name} --no-start"))?;
     holds(cluster, &name, bytes).await

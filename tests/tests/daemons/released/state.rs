@@ -33,12 +33,23 @@ const STORAGE_LISTS: [(&str, &[&str]); 3] = [
     ("backup-target-list.json", &["backup", "target", "list"]),
 ];
 
+/// What releases since 0.4 store beside those.
+const SETTINGS: [(&str, &[&str]); 6] = [
+    ("net-forward-list.json", &["net", "forward", "list"]),
+    ("net-rule-list.json", &["net", "rule", "list"]),
+    ("backup-schedule.json", &["backup", "schedule"]),
+    ("snapshot-schedule.json", &["snapshot", "schedule"]),
+    ("cluster-set.json", &["cluster", "set"]),
+    ("cluster-sso-show.json", &["cluster", "sso", "show"]),
+];
+
 #[tokio::test(flavor = "multi_thread")]
 async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
     for release in releases()? {
         let lab = Lab::plain(3)?;
         for host in lab.hosts() {
             unpack(&release, host.name(), &host.path("/var/lib/waifud"))?;
+            disks::restore_times(host)?;
         }
         // Certificates, deleted VMs and some snapshots expire.
         let events: Vec<Event> = serde_json::from_str(&text(&release, "state/events.json")?)?;
@@ -56,13 +67,19 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
         let placeholder = format!("template: no-template@{}\n", "0".repeat(64));
         assert_eq!(exported.replace(added, ""), released.replace(&placeholder, ""));
         api::compare(&cluster, &release)?;
+        let level = cluster.status(1).await?.feature_level;
+        if level >= level::FOURTH {
+            for (file, arguments) in SETTINGS {
+                compare_list(&cluster, &release, (file, arguments, &["next_at", "addresses"]))?;
+            }
+        }
         if repository.is_some() {
             for (file, arguments) in STORAGE_LISTS {
                 compare_list(&cluster, &release, (file, arguments, &[]))?;
             }
             disks::are_whole(&cluster).await?;
         }
-        if cluster.status(1).await?.feature_level >= level::THIRD {
+        if level >= level::THIRD {
             for vm in ["kept", "moved"] {
                 compare_list(
                     &cluster,
@@ -71,7 +88,10 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
                 )?;
             }
             disks::moved_vm_is_whole(&cluster).await?;
-            disks::incremental_backups_are_whole(&cluster).await?;
+            disks::incremental_backups_are_whole(&cluster, &release).await?;
+            if level >= level::FOURTH {
+                disks::copy_holds(&cluster, "guarded", &[41]).await?;
+            }
             disks::replica_is_whole(&mut cluster).await?;
         }
     }
@@ -85,14 +105,15 @@ fn compare_list(
 ) -> Result<()> {
     let answer = cluster.waifuctl(2, &[arguments, &["-o", "json"]].concat())?;
     let today: Value = serde_json::from_slice(&answer.stdout).with_context(|| format!("{file}: {answer:?}"))?;
-    let mut released: Vec<Value> = serde_json::from_str(&text(release, &format!("state/{file}"))?)?;
-    // The VM that was being deleted no longer exists.
-    released.retain(|object| object["phase"] != "deleting");
-    if file.starts_with("snapshot-list") {
-        // The size of a snapshot is that of its files' blocks, which an archive does not keep.
-        released.iter_mut().filter_map(Value::as_object_mut).for_each(|snapshot| drop(snapshot.remove("size")));
+    let mut released: Value = serde_json::from_str(&text(release, &format!("state/{file}"))?)?;
+    if let Value::Array(objects) = &mut released {
+        // The VM that was being deleted no longer exists.
+        objects.retain(|object| object["phase"] != "deleting");
+        if file.starts_with("snapshot-list") {
+            // The size of a snapshot is that of its files' blocks, which an archive does not keep.
+            objects.iter_mut().filter_map(Value::as_object_mut).for_each(|snapshot| drop(snapshot.remove("size")));
+        }
     }
-    let released = Value::Array(released);
     same(&released, &today, observed).with_context(|| file.to_owned())
 }
 

@@ -24,8 +24,8 @@ async fn has_pool(cluster: &Cluster, node: usize, health: &str) -> Result<()> {
 #[ignore = "needs a build of a released version; tests/lab/upgrade.sh runs it"]
 async fn each_node_keeps_its_own_vms() -> Result<()> {
     let mut cluster = with_tiny(Cluster::start_released(Lab::new(2)?, WITH_GUESTS).await?)?;
-    if cluster.status(1).await?.feature_level < level::THIRD {
-        // That release has no moves.
+    if cluster.status(1).await?.feature_level != level::THIRD {
+        // Earlier releases have no moves, and later ones share no directory.
         return Ok(());
     }
     let dirs = BackupTargets::new()?;
