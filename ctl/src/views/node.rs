@@ -66,7 +66,9 @@ fn status_cell(node: &Node, style: &Style) -> Cell {
     let known = status(node.alive, node.since, node.cordoned && !node.witness, style);
     match &node.needs_version {
         None if node.witness => Cell { text: format!("{},witness", known.text), ..known },
-        None if node.evacuated && node.vms > 0 => Cell { text: format!("{},evacuating", known.text), ..known },
+        None if node.evacuated && node.vms > node.vms_staying.unwrap_or(0) => {
+            Cell { text: format!("{},evacuating", known.text), ..known }
+        }
         None if node.evacuated => Cell { text: format!("{},evacuated", known.text), ..known },
         Some(version) => Cell { text: format!("{},needs waifud {version}", known.text), tone: Tone::Bad },
         None => known,

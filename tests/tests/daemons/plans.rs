@@ -25,6 +25,9 @@ async fn plans_count_earlier_vms_and_keep_groups_apart() -> Result<()> {
     assert!((1..=3).all(|node| planned.contains(&format!("would go to n{node}"))), "{planned}");
 
     ctl(cluster, &format!("{CREATE} -l app=db -n db --count 2 -N n1"))?;
+    ctl(cluster, "node evacuate n1 --leave-stopped --yes")?;
+    assert!(ctl(cluster, "node list")?.contains("evacuated"), "VMs that should stay keep no evacuation open");
+    ctl(cluster, "node uncordon n1")?;
     let planned = plans("node evacuate n1")?;
     assert_ne!(planned[0].to, planned[1].to);
     ctl(cluster, "node evacuate n1 --yes")?;

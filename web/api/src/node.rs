@@ -56,6 +56,9 @@ pub struct Node {
     pub threads: u32,
     /// How many VMs are placed on it.
     pub vms: u32,
+    /// How many of them its evacuation was asked to leave there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vms_staying: Option<u32>,
     /// The subnet from which its VMs get their addresses.
     #[schema(value_type = String)]
     pub subnet: Ipv4Net,

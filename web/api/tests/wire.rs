@@ -73,6 +73,7 @@ fn node_json_is_stable() {
         reserved: Resources { cpus: 2, memory: ByteSize::gib(4), disk: ByteSize::gib(10) },
         threads: 4,
         vms: 1,
+        vms_staying: None,
         subnet: "10.77.1.0/24".parse().unwrap(),
         kvm: true,
         arch: Arch::X86_64,

@@ -104,6 +104,12 @@ fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result
     Ok(shown.chain(refused).collect())
 }
 
+fn staying(view: &View<'_>, node: &Node) -> Result<Option<u32>, ReadError> {
+    let Some(evacuation) = &node.evacuation else { return Ok(None) };
+    let count = view.vms_on(node.id)?.iter().map(|vm| u32::from(!evacuation.takes(vm))).sum();
+    Ok(Some(count).filter(|count| *count > 0))
+}
+
 fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError> {
     let reserved = view.reserved(node.id)?;
     let status = &app.consensus.status().borrow().clone();
@@ -136,6 +142,7 @@ fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError
         overcommit: Some(node.host.overcommit).filter(|of| !of.is_none()).map(Into::into),
         threads: capacity.threads,
         vms: reserved.vms,
+        vms_staying: staying(view, node)?,
         subnet: node.subnet,
         kvm: capacity.kvm,
         arch: capacity.arch,

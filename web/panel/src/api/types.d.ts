@@ -86,7 +86,7 @@ declare namespace Api {
   type NetRuleSpec = { "from"?: Record<string, string>; "from_network"?: string; "isolate"?: string; "ports"?: string; "to"?: Record<string, string> };
   type NetRulesChange = { "add"?: NetRuleSpec[]; "delete"?: string[] };
   type NetRulesChanged = { "notes": string[]; "rules": NetRule[] };
-  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_features"?: string; "cpu_model"?: string; "devices"?: Device[]; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "overcommit"?: Overcommit; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number; "witness"?: boolean };
+  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_features"?: string; "cpu_model"?: string; "devices"?: Device[]; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "overcommit"?: Overcommit; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number; "vms_staying"?: number; "witness"?: boolean };
   type NodeEvidence = { "node": string; "reason": string };
   type NodeFind = { "address": string };
   type NodeFound = { "address": string; "name": string };

@@ -82,7 +82,8 @@ export function nodeState(node, now) {
   if (!node.alive) return { shape: "silent", text: node.since ? `Silent for ${age(node.since, now)}` : "Silent" };
   if (node.needs_version) return { shape: "failed", text: "Needs an upgrade" };
   if (node.witness) return { shape: "running", text: "Witness" };
-  if (node.evacuated) return { shape: "off", text: node.vms ? "Evacuating" : "Evacuated" };
+  if (node.evacuated)
+    return { shape: "off", text: (node.vms ?? 0) > (node.vms_staying ?? 0) ? "Evacuating" : "Evacuated" };
   return node.cordoned ? { shape: "off", text: "Cordoned" } : { shape: "running", text: "Alive" };
 }
 

@@ -17,8 +17,9 @@ const nameLink = ({ name }) => ({ text: name, href: `/vms/${name}` });
 export function evacuationProgress() {
   const left = vmsHere((vm) => vm.node);
   const gone = vmsHere((vm) => vm.status.home).filter((vm) => !left.includes(vm)).length;
-  const all = gone + left.length;
-  const text = `${gone} of ${count(all, "VM")} moved away`;
+  const staying = store.nodes.find(({ name }) => name === route.parts[1])?.vms_staying ?? 0;
+  const all = gone + left.length - staying;
+  const text = `${gone} of ${count(all, "VM")} moved away${staying ? `, and ${staying} left here as asked` : ""}`;
   return { text, bar: { allocated: all ? gone / all : 1 }, class: "progress" };
 }
 
