@@ -65,7 +65,7 @@ async fn token_with_a_scope_has_a_quota_and_its_own_bridges() {
         403 not_allowed: your quota for VMs with team=web is 3 CPUs (1 in use), and this needs 3 more
         → delete or shrink VMs, or ask an admin for a larger quota
         403 not_allowed: your quota for VMs with team=web is 256 MiB of memory (64 MiB in use), and this needs 448 MiB more
-        → delete or shrink VMs, or ask an admin for a larger quota
+        → delete or shrink VMs, or ask an admin for a larger quota; a VM counts with the memory that it can grow to
         403 not_allowed: your quota for VMs with team=web is 2 VMs (3 in use), and this needs 1 more
         → delete or shrink VMs, or ask an admin for a larger quota
     "#]]

@@ -5,6 +5,7 @@ use waifud_api::problem::{Problem, ProblemCode};
 use waifud_common::nearest::nearest;
 use waifud_model::{
     ids::Generation,
+    limits::Quantity,
     name::BridgeName,
     reject::{Reject, Resource},
     size::ByteSize,
@@ -38,8 +39,13 @@ pub(super) fn describe(reject: &Reject, names: &Names) -> Problem {
                 .with_remedy(format!("use a token with this bridge: waifuctl token create --bridge {bridge}"))
         }
         Reject::OverQuota { scope, excess } => {
+            let counted = if excess.quantity == Quantity::Memory {
+                "; a VM counts with the memory that it can grow to"
+            } else {
+                ""
+            };
             Problem::new(ProblemCode::NotAllowed, format!("your quota for VMs with {scope} is {excess}"))
-                .with_remedy("delete or shrink VMs, or ask an admin for a larger quota")
+                .with_remedy(format!("delete or shrink VMs, or ask an admin for a larger quota{counted}"))
         }
         Reject::NotYours(node) => Problem::new(
             ProblemCode::NotAllowed,
