@@ -1,10 +1,10 @@
 //! Formats and parses times and time spans.
 
 use crate::exit::Failure;
-use jiff::{SignedDuration, civil, tz::TimeZone};
+use jiff::{civil, tz::TimeZone};
 use std::time::Duration;
 use waifud_api::{event::Since, time::Time};
-use waifud_model::time::Timestamp;
+use waifud_model::time::{Timestamp, span_in};
 
 pub(crate) fn now() -> Time {
     Time(Timestamp(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)))
@@ -25,18 +25,10 @@ pub(crate) fn elapsed(span: Duration) -> String {
     if span < Duration::from_secs(60) { format!("{:.1}s", span.as_secs_f64()) } else { format!("{}s", span.as_secs()) }
 }
 
-/// Parses a time span: `90`, `90s`, `5m`, `1h 30m`, `7d`.
+/// Parses a time span. A number without a unit is seconds.
 pub(crate) fn parse_span(text: &str) -> Result<Duration, String> {
-    let refuse = || format!("{text:?} is not a time span; write it like 90s, 5m, 1h or 7d");
-    if let Ok(seconds) = text.parse::<u64>() {
-        return Ok(Duration::from_secs(seconds));
-    }
-    // `SignedDuration` has no days, because their length varies. 24 hours is precise enough here.
-    if let Some(days) = text.strip_suffix('d').and_then(|days| days.trim().parse::<u64>().ok()) {
-        return days.checked_mul(86_400).map(Duration::from_secs).ok_or_else(refuse);
-    }
-    let span: SignedDuration = text.parse().map_err(|_| refuse())?;
-    Duration::try_from(span).map_err(|_| refuse())
+    let span = text.parse().ok().map(Duration::from_secs).or_else(|| span_in(text));
+    span.ok_or_else(|| format!("{text:?} is not a time span; write it like 90s, 5m, 1h or 7d"))
 }
 
 /// Parses the time between two rounds of a replica, as seconds.

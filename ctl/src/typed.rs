@@ -1,6 +1,6 @@
 //! Types and parsers for the values of options. The parsers also reject values that are valid but probably a mistake.
 
-use waifud_model::size::{ByteSize, TypedSize};
+use waifud_model::size::ByteSize;
 
 /// The values of `--output`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -25,7 +25,7 @@ pub(crate) fn one_or_more(text: &str) -> Result<u32, String> {
 
 /// The size of memory or of a disk.
 pub(crate) fn size(text: &str) -> Result<ByteSize, String> {
-    text.parse::<TypedSize>().map(|typed| typed.0).map_err(|error| error.to_string())
+    text.parse::<ByteSize>().map_err(|error| error.to_string())
 }
 
 /// A new size: `20G`; or how much larger than now: `+5G`.

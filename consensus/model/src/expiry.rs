@@ -46,7 +46,7 @@ impl FromStr for Life {
         match seconds_in(text) {
             _ if text == "never" => Ok(Self::Unlimited),
             Some(seconds @ 1..) => Ok(Self::Seconds(seconds)),
-            _ => Err("give a whole number and one unit, such as 90m, 2h or 7d; or never"),
+            _ => Err("give a time with its unit, such as 90m, 2h or 7d; or never"),
         }
     }
 }

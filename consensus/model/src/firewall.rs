@@ -10,11 +10,11 @@ use crate::{
     digest::Blake3,
     forward::{PortRange, Ports, Protocol, network},
     ids::RuleId,
-    labels::{Label, Labels},
+    labels::Labels,
 };
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{fmt, str::FromStr};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
@@ -121,13 +121,7 @@ impl Source {
 
 /// Reads labels that a VM must all have: `app=web,env=prod`.
 pub fn selector(text: &str) -> Result<Labels, String> {
-    let mut labels = BTreeMap::new();
-    for Label { key, value } in text.parse::<Label>().map_err(|error| error.to_string())?.split() {
-        if labels.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
-            return Err(format!("{key} is given with two values, and no VM can have both"));
-        }
-    }
-    labels.try_into().map_err(|error: crate::labels::LabelError| error.to_string())
+    text.parse().map_err(|error: crate::labels::LabelError| error.to_string())
 }
 
 /// The opposite of [`selector`].

@@ -1,5 +1,7 @@
 //! Labels: `key=value` pairs on VMs and nodes, for filters and placement.
 
+mod typed;
+
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -27,11 +29,13 @@ pub enum LabelError {
     Value(String),
     #[error("{0} labels are too many; at most 64")]
     Count(usize),
-    #[error("the label {0} is given with two values, but a node can have only one")]
+    #[error("the label {0} is given with two values, but can have only one")]
     Twice(String),
+    #[error("the value of {0} is unclear; write a comma between labels, or double quotes around the whole value")]
+    Unclear(String),
 }
 
-pub(crate) fn check(key: &str, value: &str) -> Result<(), LabelError> {
+pub fn check(key: &str, value: &str) -> Result<(), LabelError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
     if key.len() > KEY_MAX || !key.starts_with(|c: char| c.is_ascii_alphanumeric()) || !key.chars().all(allowed) {
         return Err(LabelError::Key(key.chars().take(80).collect()));
@@ -58,8 +62,9 @@ impl Labels {
 
     /// True when `wanted` is here with the same value. A list such as `env=prod,team=web` needs all of its labels.
     pub fn has(&self, wanted: &Label) -> bool {
-        let is_here = |label: &Label| self.get(&label.key) == Some(label.value.as_str());
-        is_here(wanted) || wanted.split().iter().all(is_here)
+        self.get(&wanted.key).is_some_and(|value| {
+            value == wanted.value || wanted.to_string().parse().is_ok_and(|all| self.contains_all(&all))
+        })
     }
 
     /// True when every label of `wanted` is here with the same value.
@@ -109,40 +114,25 @@ impl From<Labels> for BTreeMap<String, String> {
     }
 }
 
-/// One `key=value`, as given on a command line.
+/// One `key=value` as given on a command line, or a list that begins with it. Parse its text as [`Labels`] to store it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
     pub key: String,
     pub value: String,
 }
 
-impl Label {
-    /// The labels of a list such as `env=prod,team=web`. A comma belongs to the value unless another `key=` follows,
-    /// because values may contain commas.
-    pub fn split(&self) -> Vec<Self> {
-        let mut parts = self.value.split(',');
-        let first = parts.next().unwrap_or_default().to_owned();
-        let mut labels = vec![Self { key: self.key.clone(), value: first }];
-        for part in parts {
-            if let Ok(next) = part.trim().parse() {
-                labels.push(next);
-            } else if let Some(last) = labels.last_mut() {
-                last.value.push(',');
-                last.value.push_str(part);
-            }
-        }
-        labels
-    }
-}
-
 impl FromStr for Label {
     type Err = LabelError;
 
     fn from_str(text: &str) -> Result<Self, LabelError> {
-        let (key, value) = text.split_once('=').ok_or_else(|| LabelError::Form(text.to_owned()))?;
-        check(key, value)?;
-        Ok(Self { key: key.to_owned(), value: value.to_owned() })
+        let (key, value) = halves(text)?;
+        check(key.trim(), value)?;
+        Ok(Self { key: key.trim().to_owned(), value: value.to_owned() })
     }
+}
+
+fn halves(text: &str) -> Result<(&str, &str), LabelError> {
+    text.split_once('=').ok_or_else(|| LabelError::Form(text.to_owned()))
 }
 
 impl fmt::Display for Label {
@@ -151,7 +141,7 @@ impl fmt::Display for Label {
     }
 }
 
-/// The labels that a VM's node must have, written as a list: `disk=nvme,room=a`.
+/// The labels that a VM's node must have, written as a list: `disk=nvme,room=a`. The log has that text, so its grammar is fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RequiredLabels(Labels);
@@ -170,9 +160,9 @@ impl FromStr for RequiredLabels {
     fn from_str(text: &str) -> Result<Self, LabelError> {
         let mut all = BTreeMap::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-            let Label { key, value } = part.parse()?;
-            if all.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
-                return Err(LabelError::Twice(key));
+            let (key, value) = halves(part)?;
+            if all.insert(key.to_owned(), value.to_owned()).is_some_and(|other| other != value) {
+                return Err(LabelError::Twice(key.to_owned()));
             }
         }
         all.try_into().map(Self)
@@ -204,15 +194,12 @@ mod tests {
     #[test]
     fn list_of_labels_selects_like_single_ones() {
         let labels: Labels = serde_json::from_str(r#"{"env":"prod","team":"a,b","note":"x,y=z"}"#).unwrap();
-        for yes in ["env=prod", "env=prod,team=a,b", "team=a,b, env=prod", "note=x,y=z"] {
+        for yes in ["env=prod", "env=prod,team=a,b", "team=a,b, env=prod", "note=x,y=z", "env = prod,"] {
             assert!(labels.has(&yes.parse().unwrap()), "{yes}");
         }
-        for no in ["env=test", "env=prod,team=a", "env=prod,zone=1", "env=prod,"] {
+        for no in ["env=test", "env=prod,team=a", "env=prod,zone=1"] {
             assert!(!labels.has(&no.parse().unwrap()), "{no}");
         }
-        let parts: Vec<_> =
-            "env=prod,team=a,b".parse::<Label>().unwrap().split().iter().map(Label::to_string).collect();
-        assert_eq!(parts, ["env=prod", "team=a,b"]);
     }
 
     #[test]

@@ -162,7 +162,7 @@ mod tests {
         for (text, shown) in [("90s", "90s"), ("120s", "2m"), ("5 min", "5m"), ("24h", "1d"), ("default", "")] {
             assert_eq!(text.parse::<MaxLoss>().unwrap().to_string(), shown);
         }
-        for text in ["300", "20s", "1.5h", "5ms", "99999999d", "-1m"] {
+        for text in ["300", "20s", "5ms", "99999999d", "-1m"] {
             assert!(text.parse::<MaxLoss>().is_err(), "{text}");
         }
     }

@@ -6,26 +6,17 @@ use serde::{
 };
 use std::{fmt, ops::Add, ops::Sub, str::FromStr};
 
-/// A number of bytes. Users write it with binary suffixes: `512M`, `10G`, `4Gi`, `1.5GiB`, `1048576`.
+/// A number of bytes. Users write it with binary suffixes: `512M`, `10G`, `4Gi`, `1.5GiB`, `1048576`. A text with a small
+/// number and no unit is refused, because the unit is probably missing.
 ///
 /// In JSON it is the plain number of bytes, so that every client can compute with it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ByteSize(u64);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a size; write a number with K, M, G or T, for example 512M or 10G")]
-pub struct SizeError(String);
-
-/// A size as people type it. A small number without a unit is refused: it would mean bytes, so the unit is probably
-/// missing. Programs write plain numbers of bytes, so [`ByteSize`] itself accepts them all.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TypedSize(pub ByteSize);
-
-/// The text is not a size that a person can have meant.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TypedSizeError {
-    #[error(transparent)]
-    Invalid(#[from] SizeError),
+pub enum SizeError {
+    #[error("{0:?} is not a size; write a number with K, M, G or T, for example 512M or 10G")]
+    Invalid(String),
     #[error("{number} without a unit means bytes; write {remedy}")]
     NoUnit {
         number: String,
@@ -172,7 +163,7 @@ impl FromStr for ByteSize {
     type Err = SizeError;
 
     fn from_str(text: &str) -> Result<Self, SizeError> {
-        let refuse = || SizeError(text.to_owned());
+        let refuse = || SizeError::Invalid(text.to_owned());
         let trimmed = text.trim();
         let split = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(trimmed.len());
         let (number, suffix) = trimmed.split_at(split);
@@ -195,20 +186,12 @@ impl FromStr for ByteSize {
             let digits: u64 = fraction.parse().map_err(|_| refuse())?;
             part = (u128::from(digits) * u128::from(multiplier) / 10u128.pow(fraction.len() as u32)) as u64;
         }
-        bytes.checked_add(part).map(Self).ok_or_else(refuse)
-    }
-}
-
-impl FromStr for TypedSize {
-    type Err = TypedSizeError;
-
-    fn from_str(text: &str) -> Result<Self, TypedSizeError> {
-        let size: ByteSize = text.parse()?;
-        if size > ByteSize::ZERO && size < BYTES && text.bytes().all(|c| c.is_ascii_digit()) {
-            let remedy = if size.as_bytes() < MEGABYTES { format!("{text}G, or {text}M") } else { format!("{text}M") };
-            return Err(TypedSizeError::NoUnit { number: text.to_owned(), remedy });
+        let size = bytes.checked_add(part).map(Self).ok_or_else(refuse)?;
+        if suffix.is_empty() && size < BYTES && (whole > 0 || !fraction.is_empty()) {
+            let remedy = if whole < MEGABYTES { format!("{number}G, or {number}M") } else { format!("{number}M") };
+            return Err(SizeError::NoUnit { number: number.to_owned(), remedy });
         }
-        Ok(Self(size))
+        Ok(size)
     }
 }
 
@@ -267,7 +250,7 @@ mod tests {
             ("10 GiB", 10 << 30, "10 GiB"),
             ("512Mi", 512 << 20, "512 MiB"),
             ("4Gi", 4 << 30, "4 GiB"),
-            ("1023", 1023, "1023 B"),
+            ("1023B", 1023, "1023 B"),
             ("0", 0, "0 B"),
         ];
         for (text, bytes, shown) in cases {
@@ -281,9 +264,11 @@ mod tests {
 
     #[test]
     fn typed_size_needs_a_unit() {
-        let typed = |text: &str| text.parse::<TypedSize>().map(|typed| typed.0.as_bytes());
+        let typed = |text: &str| text.parse().map(ByteSize::as_bytes);
         assert_eq!(typed("4").unwrap_err().to_string(), "4 without a unit means bytes; write 4G, or 4M");
         assert_eq!(typed("4096").unwrap_err().to_string(), "4096 without a unit means bytes; write 4096M");
+        assert_eq!(typed(" 1.5").unwrap_err().to_string(), "1.5 without a unit means bytes; write 1.5G, or 1.5M");
+        assert!("100".parse::<OptionalSize>().is_err());
         assert!(typed("4x").unwrap_err().to_string().contains("512M"));
         // Lists in a pipe print bytes, so these are accepted. The cluster checks the minimum size.
         for (text, bytes) in [("268435456", 256 << 20), ("4K", 4 << 10), ("0", 0), ("1.5G", 3 << 29)] {
@@ -298,6 +283,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&ByteSize::mib(1)).unwrap(), "1048576");
         for (json, why) in [
             ("1.5", "1.5 has no unit; write 1.5G or 1.5M"),
+            ("\"4\"", "4 without a unit means bytes"),
             ("\"lots\"", "\"lots\" is not a size"),
             ("-1", "expected a size such as 512M"),
             ("true", "expected a size such as 512M"),

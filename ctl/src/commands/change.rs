@@ -12,7 +12,7 @@ use super::{
     hardware_args, host_disks,
     selection::Selection,
     shared_args::FirmwareArg,
-    shared_args::{LabelChange, patch, required_labels},
+    shared_args::{patch, required_labels},
 };
 use crate::{
     confirm,
@@ -156,10 +156,7 @@ pub(crate) async fn label(context: &Context, args: LabelArgs) -> Result<(), Fail
     if selection.is_empty() {
         return Err(Failure::Usage("name a VM, or select VMs with -l KEY=VALUE".to_owned()));
     }
-    for warning in labels.iter().filter_map(LabelChange::warning) {
-        context.hint(&warning);
-    }
-    let update = VmUpdate { labels: patch(&labels), ..VmUpdate::default() };
+    let update = VmUpdate { labels: patch(&labels)?, ..VmUpdate::default() };
     let words: Vec<_> = labels.iter().map(ToString::to_string).collect();
     each(context, &selection, &update, ("is labelled", &words.join(" "))).await
 }

@@ -2,10 +2,7 @@
 
 pub(crate) use super::create_args::Args;
 
-use super::{
-    reach,
-    shared_args::{FirmwareArg, list_warning},
-};
+use super::{reach, shared_args::FirmwareArg};
 use crate::{
     context::Context,
     documents::Sources,
@@ -49,9 +46,6 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure
     context.out.check::<Vm>()?;
     let (dry_run, until, if_not_exists) = (args.dry_run, args.wait, args.if_not_exists);
     let default_keys = args.use_default_keys(&context.settings.defaults)?;
-    for warning in args.label.iter().filter_map(|label| list_warning(label, "--label ")) {
-        context.hint(&warning);
-    }
     let options = SshOptions::with_key(args.ssh_key.first().map(PathBuf::as_path));
     if until.is_some() && !context.wait {
         return Err(Failure::Usage("--wait and --no-wait cannot be used together".to_owned()));

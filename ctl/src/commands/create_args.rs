@@ -3,6 +3,7 @@
 use super::change_args::{OrNone, or_none};
 use super::{
     hardware_args::{self, CardArg, HardwareArgs},
+    selection::labels,
     shared_args::{FirmwareArg, Restart, required_labels},
 };
 use crate::{
@@ -27,7 +28,7 @@ use waifud_model::{
     firewall::Outside,
     forward::Ports,
     hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
-    labels::{Label, Labels},
+    labels::Label,
     name::{DiskName, NameError, NodeName, PoolName, VmName},
     set_plain,
     size::ByteSize,
@@ -112,7 +113,7 @@ pub(crate) struct Args {
     no_ssh_key: bool,
     /// Label for the VM; may be given several times
     #[arg(long, value_name = "KEY=VALUE")]
-    pub(super) label: Vec<Label>,
+    label: Vec<Label>,
     /// What to do when the VM stops by itself
     #[arg(long, value_enum, default_value_t)]
     restart: Restart,
@@ -235,8 +236,7 @@ impl Args {
             let how = "give them a --label such as app=web, and then: waifuctl net forward add app=web PORTS";
             return Err(Failure::Usage(format!("several VMs share a port by their labels; {how}")));
         }
-        let labels: BTreeMap<_, _> = self.label.into_iter().map(|label| (label.key, label.value)).collect();
-        let labels = Labels::try_from(labels).map_err(|e| Failure::Usage(e.to_string()))?;
+        let labels = labels(self.label)?;
         let disks: BTreeMap<_, _> = self.add_disk.into_iter().map(|NewDisk(name, size)| (name, size)).collect();
         let mut sources = Sources::default();
         let mut document = |field, path: Option<PathBuf>| path.map(|path| sources.read(field, &path)).transpose();

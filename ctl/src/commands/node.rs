@@ -151,10 +151,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn label(context: &Context, name: &NodeName, labels: &[LabelChange]) -> Result<(), Failure> {
-    for warning in labels.iter().filter_map(LabelChange::warning) {
-        context.hint(&warning);
-    }
-    let update = NodeUpdate { labels: patch(labels) };
+    let update = NodeUpdate { labels: patch(labels)? };
     let node: Node = context.value(wait::accepted(context.client.update_node(name, &update)).await?);
     let labels: Vec<_> = node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let labels = if labels.is_empty() { "it has no labels".to_owned() } else { labels.join(", ") };

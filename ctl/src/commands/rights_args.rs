@@ -1,18 +1,12 @@
 //! The options for a role, a scope and its limits, which tokens and the groups of single sign-on share.
 
-use super::hardware_args::CardArg;
+use super::{hardware_args::CardArg, selection::labels};
 use crate::{exit::Failure, typed::size};
 use std::collections::BTreeMap;
 use waifud_api::token::LimitedTokenCreate;
 use waifud_model::{
-    expiry::Life,
-    firewall::Outside,
-    forward::Grant,
-    hardware::VlanSet,
-    labels::{Label, Labels},
-    name::DeviceName,
-    size::ByteSize,
-    token::Role,
+    expiry::Life, firewall::Outside, forward::Grant, hardware::VlanSet, labels::Label, name::DeviceName,
+    size::ByteSize, token::Role,
 };
 
 /// What the holder of a token with a scope may use.
@@ -78,7 +72,7 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
         },
         description: String::new(),
         valid_seconds: None,
-        scope: labels(scope)?,
+        scope: Some(labels(scope)?).filter(|labels| !labels.is_empty()),
         bridges,
         vlans,
         devices: limits.device,
@@ -90,33 +84,4 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
         max_memory: limits.max_memory,
         max_disk: limits.max_disk,
     })
-}
-
-/// Builds a token's scope. Refuses two values for one key: no VM has both, and choosing one would guess at permissions.
-fn labels(scope: Vec<Label>) -> Result<Option<Labels>, Failure> {
-    let mut labels = BTreeMap::new();
-    for Label { key, value } in scope.into_iter().flat_map(|label| label.split()) {
-        if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| *other != value) {
-            let why = format!("--scope: {key} is given twice, as {other} and as {value}; no VM can have both");
-            return Err(Failure::Usage(why));
-        }
-    }
-    let labels = Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))?;
-    Ok(Some(labels).filter(|labels| !labels.is_empty()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn scope_combines_all_labels() {
-        let scope = |given: &[&str]| labels(given.iter().map(|label| label.parse().unwrap()).collect());
-        assert_eq!(scope(&[]).unwrap(), None);
-        let both = scope(&["team=web", "env=prod", "team=web"]).unwrap().unwrap();
-        assert_eq!(both.iter().collect::<Vec<_>>(), [("env", "prod"), ("team", "web")]);
-        assert_eq!(scope(&["team=web,env=prod"]).unwrap().unwrap(), both);
-        let refused = scope(&["team=web", "team=db"]).unwrap_err().to_string();
-        assert!(refused.contains("team is given twice, as web and as db"), "{refused}");
-    }
 }

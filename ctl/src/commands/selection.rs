@@ -6,14 +6,14 @@ use crate::{
     exit::{self, Failure},
     output::Row,
 };
-use std::{collections::BTreeMap, collections::BTreeSet, fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 use waifud_api::{
     exit::Exit,
     filter::{Filter, Term, names},
     vm::Vm,
 };
 use waifud_model::{
-    labels::{Label, Labels},
+    labels::{Label, LabelError, Labels},
     name::{NameError, NodeName, VmName},
     vm::Phase,
 };
@@ -97,10 +97,13 @@ impl fmt::Display for VmWord {
     }
 }
 
-/// The labels that select the VMs of a schedule.
+/// The labels of an option that may be given several times, each time with a list.
 pub(super) fn labels(given: Vec<Label>) -> Result<Labels, Failure> {
-    let labels: BTreeMap<_, _> = given.into_iter().map(|label| (label.key, label.value)).collect();
-    Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))
+    if given.is_empty() {
+        return Ok(Labels::default());
+    }
+    let lines: Vec<_> = given.into_iter().map(|label| label.to_string()).collect();
+    lines.join("\n").parse().map_err(|error: LabelError| Failure::Usage(error.to_string()))
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]

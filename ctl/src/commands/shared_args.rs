@@ -1,9 +1,11 @@
 //! Types for the arguments that several commands have: restart policy, firmware, changes to labels, placement.
 
+use super::selection::labels;
 use crate::exit::Failure;
 use waifud_model::{
+    firewall::spelled,
     hardware::Firmware,
-    labels::{Label, LabelPatch, RequiredLabels},
+    labels::{Label, LabelPatch, RequiredLabels, check},
     name::VmName,
     vm::RestartPolicy,
 };
@@ -53,55 +55,54 @@ impl From<FirmwareArg> for Firmware {
 
 /// One argument of `label` and `node label`.
 #[derive(Debug, Clone)]
-pub(crate) struct LabelChange(String, Option<String>);
+pub(crate) enum LabelChange {
+    Set(Label),
+    Remove(String),
+}
 
 impl std::str::FromStr for LabelChange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text.strip_suffix('-').filter(|key| !key.contains('=')) {
-            Some(key) => Ok(Self(key.to_owned(), None)),
-            None if !text.contains('=') => Err(format!("{text}=VALUE sets a label, {text}- removes it")),
-            None => text.parse().map(|Label { key, value }| Self(key, Some(value))).map_err(|e| e.to_string()),
-        }
+        let change = match text.strip_suffix('-') {
+            _ if text.contains('=') => text.parse().map(Self::Set),
+            Some(key) => check(key, "").map(|()| Self::Remove(key.to_owned())),
+            None => return Err(format!("{text}=VALUE sets a label, {text}- removes it")),
+        };
+        change.map_err(|error| error.to_string())
     }
 }
 
 impl std::fmt::Display for LabelChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self(key, Some(value)) => write!(f, "{key}={value}"),
-            Self(key, None) => write!(f, "{key}-"),
+            Self::Set(label) => label.fmt(f),
+            Self::Remove(key) => write!(f, "{key}-"),
         }
     }
 }
 
-/// A warning about a label's value that contains another label, as in `env=prod,team=web`. `option` stands before each
-/// label on the command line.
-pub(crate) fn list_warning(label: &Label, option: &str) -> Option<String> {
-    let labels: Vec<_> = label.split().iter().map(|label| format!("{option}{label}")).collect();
-    (labels.len() > 1).then(|| {
-        let (key, value) = (&label.key, &label.value);
-        format!("warning: {key} is set to {value:?}; to set several labels, write {}", labels.join(" "))
-    })
-}
-
-impl LabelChange {
-    /// See [`list_warning`].
-    pub(crate) fn warning(&self) -> Option<String> {
-        let Self(key, value) = self;
-        let label = Label { key: key.clone(), value: value.clone()? };
-        list_warning(&label, "")
+pub(crate) fn patch(words: &[LabelChange]) -> Result<LabelPatch, Failure> {
+    let (mut patch, mut given) = (LabelPatch::default(), Vec::new());
+    for word in words {
+        match word {
+            LabelChange::Set(label) => given.push(label.clone()),
+            LabelChange::Remove(key) => drop(patch.0.insert(key.clone(), None)),
+        }
     }
+    for (key, value) in labels(given)?.iter() {
+        if patch.0.insert(key.to_owned(), Some(value.to_owned())).is_some() {
+            return Err(Failure::Usage(format!("the label {key} is both set and removed")));
+        }
+    }
+    Ok(patch)
 }
 
-pub(crate) fn patch(words: &[LabelChange]) -> LabelPatch {
-    LabelPatch(words.iter().map(|LabelChange(key, value)| (key.clone(), value.clone())).collect())
-}
-
-/// Joins the values of `--node-label`.
+/// Joins the values of `--node-label`. An empty one stands for none.
 pub(super) fn required_labels(given: &[String]) -> Result<RequiredLabels, Failure> {
-    given.join(",").parse().map_err(|error| Failure::Usage(format!("--node-label: {error}")))
+    let text = given.join("\n");
+    let required = if text.trim().is_empty() { "".parse() } else { text.parse().and_then(|all| spelled(&all).parse()) };
+    required.map_err(|error| Failure::Usage(format!("--node-label: {error}")))
 }
 
 /// A new name, as the last word or after `--as`.
@@ -124,19 +125,21 @@ impl NewName {
 mod tests {
     use super::*;
 
-    #[test]
-    fn labels_are_set_and_removed() {
-        let words: Vec<LabelChange> = ["env=prod", "tier-", "a=b-"].iter().map(|word| word.parse().unwrap()).collect();
-        let patch = serde_json::to_string(&patch(&words)).unwrap();
-        assert_eq!(patch, r#"{"a":"b-","env":"prod","tier":null}"#);
-        assert!("nothing".parse::<LabelChange>().is_err());
+    fn patched(words: &[&str]) -> Result<String, Failure> {
+        let words: Vec<LabelChange> = words.iter().map(|word| word.parse().unwrap()).collect();
+        Ok(serde_json::to_string(&patch(&words)?).unwrap())
     }
 
     #[test]
-    fn value_with_another_label_causes_a_warning() {
-        let warning = |text: &str| text.parse::<LabelChange>().unwrap().warning();
-        let wanted = "warning: env is set to \"prod,team=web\"; to set several labels, write env=prod team=web";
-        assert_eq!(warning("env=prod,team=web").as_deref(), Some(wanted));
-        assert_eq!((warning("team=a,b"), warning("env-")), (None, None));
+    fn labels_are_set_and_removed() {
+        let patch = patched(&["env=prod,team = web", "tier-", "a=b-"]).unwrap();
+        assert_eq!(patch, r#"{"a":"b-","env":"prod","team":"web","tier":null}"#);
+        assert!("nothing".parse::<LabelChange>().is_err() && "a-,b-".parse::<LabelChange>().is_err());
+    }
+
+    #[test]
+    fn labels_that_contradict_each_other_are_refused() {
+        assert!(patched(&["env=prod", "env=test"]).unwrap_err().to_string().contains("two values"));
+        assert!(patched(&["env=prod", "env-"]).unwrap_err().to_string().contains("both set and removed"));
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Config;
 use std::{path::PathBuf, str::FromStr, time::Duration};
-use waifud_model::size::{ByteSize, TypedSize};
+use waifud_model::size::ByteSize;
 
 #[derive(Debug)]
 pub struct Key {
@@ -81,7 +81,7 @@ fn shutdown_limit(values: &[String]) -> Result<Duration, String> {
 }
 
 fn size(values: &[String]) -> Result<ByteSize, String> {
-    one::<TypedSize>(values, "a size").map(|typed| typed.0)
+    one(values, "a size")
 }
 
 /// Linux stores interface names in 16 bytes, including the final zero.

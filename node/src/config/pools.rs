@@ -3,7 +3,7 @@
 use super::{Config, parse::unknown};
 use std::path::Path;
 use toml::de::{DeTable, DeValue};
-use waifud_model::{name::PoolName, size::TypedSize, storage::PoolKind};
+use waifud_model::{name::PoolName, size::ByteSize, storage::PoolKind};
 use waifud_storage::volumes::{CephAccess, PoolSettings};
 
 pub(super) const SECTION: &str = "pool";
@@ -64,8 +64,8 @@ fn parse_pool(table: &DeTable<'_>) -> Result<PoolSettings, String> {
     let ceph =
         (kind == PoolKind::Rbd).then(|| access(given("user")?, given("config")?, given("keyring")?)).transpose()?;
     let reserve =
-        given("reserve")?.map(str::parse::<TypedSize>).transpose().map_err(|error| format!("reserve: {error}"))?;
-    Ok(PoolSettings { name, kind, place, reserve: reserve.map(|size| size.0), ceph })
+        given("reserve")?.map(str::parse::<ByteSize>).transpose().map_err(|error| format!("reserve: {error}"))?;
+    Ok(PoolSettings { name, kind, place, reserve, ceph })
 }
 
 /// QEMU takes the names and paths for Ceph in one text, in which other characters have meanings.

@@ -254,6 +254,7 @@ impl fmt::Display for Size {
         let bytes = self.0.as_bytes();
         match UNITS.iter().find(|(_, size)| bytes > 0 && bytes.is_multiple_of(*size)) {
             Some((unit, size)) => write!(f, "{}{unit}", bytes / size),
+            None if (1..1 << 20).contains(&bytes) => write!(f, "{bytes}B"),
             None => write!(f, "{bytes}"),
         }
     }
@@ -277,7 +278,8 @@ mod tests {
 
     #[test]
     fn sizes_read_back_to_the_same_number() {
-        for (bytes, text) in [(0, "0"), (1, "1"), (1 << 30, "1G"), (3 << 29, "1536M"), (1025, "1025"), (1 << 40, "1T")]
+        for (bytes, text) in
+            [(0, "0"), (1, "1B"), (1 << 30, "1G"), (3 << 29, "1536M"), (1025, "1025B"), (1 << 40, "1T")]
         {
             let size = Size(ByteSize::bytes(bytes));
             assert_eq!(size.to_string(), text);

@@ -1,7 +1,15 @@
 //! Schedules: how often snapshots are taken, and which are kept. Without a time of day, periods are in UTC. Weeks begin on Monday.
 
 use super::{At, Rule, Times};
-use crate::{hardware::TimeZone, ids::VmId, labels::Labels, scope::Scope, time::Timestamp, vm::Vm};
+use crate::{
+    hardware::TimeZone,
+    ids::VmId,
+    labels::Labels,
+    scope::Scope,
+    time::{Timestamp, units_in},
+    vm::Vm,
+};
+use jiff::Span;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
@@ -122,11 +130,13 @@ impl FromStr for Interval {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Self, ScheduleError> {
-        let with_unit = |(unit, name): (usize, &str)| {
-            let count = text.trim().strip_suffix(name)?.parse().ok()?;
-            (1..=COUNT_MAX).contains(&count).then_some(Self { count, unit })
-        };
-        let found = UNITS.into_iter().enumerate().find_map(with_unit);
+        let found = units_in(text).and_then(|span| {
+            let counts = [span.get_hours(), span.get_days(), span.get_weeks(), span.get_months()];
+            let (unit, count) = counts.into_iter().enumerate().find(|(_, count)| *count > 0)?;
+            let count = u16::try_from(count).ok().filter(|count| *count <= COUNT_MAX)?;
+            let alone = [Span::hours, Span::days, Span::weeks, Span::months][unit](Span::new(), i32::from(count));
+            (alone.fieldwise() == span).then_some(Self { count, unit })
+        });
         found.ok_or_else(|| ScheduleError::Interval(text.chars().take(40).collect()))
     }
 }

@@ -3,7 +3,7 @@
 use super::{super::view::View, RuleError, bad, permissions::Permissions};
 use waifud_model::{
     firewall::{Allow, Rule, RuleCommand, Source, spelled},
-    labels::{Label, Labels},
+    labels::{self, Labels},
     level, network,
     reject::Reject,
     scope::Scope,
@@ -54,7 +54,7 @@ fn check(view: View<'_>, rule: &Rule) -> Result<(), RuleError> {
         bad("rules", format!("the text of one has at most {TEXT_MAX} bytes"))?;
     }
     let (to, from) = match rule {
-        Rule::Isolate(key) if key.contains('=') || format!("{key}=").parse::<Label>().is_err() => {
+        Rule::Isolate(key) if labels::check(key, "").is_err() => {
             return Ok(bad("isolate", "give only the key of a label, such as team for the label team=web")?);
         }
         Rule::Isolate(_) => return Ok(()),

@@ -133,6 +133,9 @@ fn respelled(text: &str, why: &str) -> Option<Value> {
             _ => None,
         };
     }
+    if why.ends_with("expected a map") {
+        return selector(text).ok().map(|labels| json!(labels));
+    }
     if why.ends_with("expected u32") {
         return text.parse::<u32>().ok().map(|number| Value::Number(Number::from(number)));
     }
@@ -168,6 +171,7 @@ mod tests {
             ("no", "invalid type: string \"no\", expected a boolean", json!(false)),
             ("Yes", "invalid type: string \"Yes\", expected a boolean", json!(true)),
             ("2", "invalid type: string \"2\", expected u32", json!(2)),
+            ("app=db, env=prod", "invalid type: string, expected a map", json!({ "app": "db", "env": "prod" })),
             ("nocloud", unknown, json!("no_cloud")),
             ("Open-Stack", unknown, json!("open_stack")),
         ] {

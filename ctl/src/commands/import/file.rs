@@ -2,7 +2,7 @@
 
 use crate::{
     commands::hardware_args::{self, CardArg},
-    commands::shared_args::FirmwareArg,
+    commands::{selection, shared_args::FirmwareArg},
     complete, confirm,
     context::Context,
     exit::Failure,
@@ -13,7 +13,6 @@ use crate::{
     wait::{self, Goal},
 };
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -29,7 +28,7 @@ use waifud_api::{
 use waifud_import::{self as import, Machine, Plan};
 use waifud_model::{
     hardware::{CardMacs, CardModel, DiskBus},
-    labels::{Label, Labels},
+    labels::Label,
     level::THIRD,
     name::{DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
@@ -142,7 +141,6 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
             return Err(Failure::Usage("--disk names the same disk twice".to_owned()));
         }
     }
-    let labels: BTreeMap<_, _> = args.label.into_iter().map(|label| (label.key, label.value)).collect();
     let names_vlans = args.bridge.iter().any(|card| card.has_colon);
     let (bridges, vlans) = hardware_args::split(args.bridge);
     let choices = ImportChoices {
@@ -159,7 +157,7 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
         vlans: names_vlans.then_some(vlans),
         secure_boot: args.firmware.map(|word| word == FirmwareArg::Secure),
         macs: args.macs,
-        labels: Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))?,
+        labels: selection::labels(args.label)?,
         stopped: args.no_start,
     };
     let reading = context.progress.phase(&format!("checking {}", file.display()));
