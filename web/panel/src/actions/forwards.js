@@ -4,7 +4,7 @@ import { query } from "../logic/addresses.js";
 import { hasClusterCard } from "../logic/cards.js";
 import { capitalized } from "../logic/format.js";
 import { forwardRequest, guestPorts, openText, readiness, targetText, webUrl } from "../logic/forwards.js";
-import { labelsText } from "../logic/labels.js";
+import { LABELS_HINT, labelsText } from "../logic/labels.js";
 import { resource } from "../store/resource.js";
 import { store, whyNoChange, whyNotLevel4 } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
@@ -86,7 +86,7 @@ function askForLabels() {
     kind: "lines",
     label: "Labels",
     value: labelsText(store.session?.scope ?? {}),
-    hint: "One KEY=VALUE on each line. The ready VMs that have all of them share the connections.",
+    hint: `${LABELS_HINT} The ready VMs that have all of them share the connections.`,
   };
   askToAdd("Forward to VMs by label", [labels, { ...PORTS, required: true }, AT], (values) =>
     forwardRequest({}, values),

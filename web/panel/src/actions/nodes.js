@@ -34,14 +34,22 @@ export function evacuation({ name, evacuated }) {
 }
 
 /** @param {ClusterNode} node */
-function askToRemove({ name }) {
+function askToRemove({ name, role }) {
   const vms = store.vms.filter((vm) => vm.node === name);
   const loss = vms.length ? `The cluster gives up ${count(vms.length, "VM")} with all disks.` : "It has no VMs.";
+  const replicated = store.vms.filter((vm) => vm.status.replica?.node === name);
+  /** @type {[Cell, Cell][]} */
+  const lines = [];
+  for (const vm of vms) lines.push([vm.name, disksText(vm)]);
+  for (const vm of replicated)
+    lines.push([vm.name, "It loses its replica, and cannot fail over until it has a new one."]);
+  const votes =
+    role !== "learner" && store.nodes.length === 3 ? " With two nodes, only one votes: changes need that one." : "";
   ask({
     title: `Remove ${name}?`,
-    text: `${loss} The machine can only return by joining as a new node.`,
-    lines: vms.length ? vms.map((vm) => [vm.name, disksText(vm)]) : undefined,
-    confirm: vms.length ? name : undefined,
+    text: `${loss} The machine can only return by joining as a new node.${votes}`,
+    lines: lines.length ? lines : undefined,
+    confirm: lines.length ? name : undefined,
     submit: `Remove ${name}`,
     cancel: "Keep it",
     risk: true,

@@ -1,6 +1,7 @@
 // The settings of the cluster and of a node: the time zone, and how much a node may promise.
 import { read, send } from "../api/client.js";
 import { choices, zonePicker } from "../logic/splits.js";
+import { hosts } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 
 /**
@@ -26,7 +27,7 @@ function askFor(dialog, overcommit, others, save) {
       label: "Promise each pool so many times",
       value: String(overcommit?.disk ?? 1),
       required: true,
-      hint: "Above 1, a pool can fill up, which pauses its guests. An alert warns before that.",
+      hint: "A whole number. Above 1, a pool can fill up, which pauses its guests. An alert warns before that.",
     },
   ];
   /** @param {Record<string, string>} values */
@@ -47,8 +48,12 @@ export async function askForClusterSettings() {
   /** @type {Api.ClusterSettings} */
   const { time_zone, overcommit } = await read("/cluster/settings");
   const hint = "Of schedules with a time of day.";
+  /** @param {Api.Overcommit | undefined} one */
+  const key = (one) => `${one?.running_only ?? false} ${one?.disk ?? 1}`;
+  const own = hosts().filter((node) => key(node.overcommit) !== key(overcommit));
+  const others = own.length ? ` Other values are set on the pages of ${own.map(({ name }) => name).join(", ")}.` : "";
   askFor(
-    { title: "Settings of the cluster", text: "A change applies to all nodes, and to those that join later." },
+    { title: "Settings of the cluster", text: `A change applies to all nodes, and to those that join later.${others}` },
     overcommit,
     [{ name: "time_zone", label: "Time zone", value: time_zone, required: true, hint, ...zonePicker() }],
     (update) => send("PATCH", "/cluster/settings", update),

@@ -1,5 +1,5 @@
 // The dialog for a schedule of snapshots.
-import { labelsText, parseLabels } from "../logic/labels.js";
+import { LABELS_HINT, labelsText, parseLabels } from "../logic/labels.js";
 import { ask } from "../ui/dialog.js";
 import { AT_ONCE, atField, saveSchedule } from "./retention.js";
 
@@ -10,7 +10,7 @@ export function askForSchedule(vm, own) {
     name: "labels",
     kind: "lines",
     label: "For all VMs with the labels",
-    hint: "One KEY=VALUE on each line.",
+    hint: LABELS_HINT,
   };
   ask({
     title: `Schedule snapshots${vm ? ` of ${vm.name}` : own?.labels ? ` for ${labelsText(own.labels, ", ")}` : ""}`,

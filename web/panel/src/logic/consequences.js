@@ -25,8 +25,8 @@ export function deletionText(checks, isScoped) {
 
 /** @param {Vm} vm @param {Api.Snapshot} snapshot */
 export function snapshotRestoreText(vm, { disks }) {
-  const text =
-    "The guest is stopped and starts from the snapshot. Its present disks are kept as a snapshot for seven days.";
+  const guest = vm.desired === "stopped" ? "The VM stays off." : "The guest is stopped and starts from the snapshot.";
+  const text = `${guest} Its present disks are kept as a snapshot for seven days.`;
   const lacking = Object.keys(vm.disks).filter((name) => !disks.some((disk) => disk.name === name));
   if (!lacking.length) return text;
   const [noun, subject] = lacking.length > 1 ? ["disks", "They are"] : ["disk", "It is"];

@@ -1,6 +1,7 @@
 // The filter language for VMs, as in `filter.rs` of waifud-api. It runs in the page, so that the list follows each key
 // and still works while the node is unreachable. In addition, a word of digits and dots matches the start of an address,
 // names match in any case, and a label needs no `label.` before it.
+import { parseLabels } from "./labels.js";
 
 const STATES = "pending fetching preparing running paused stopping stopped crashed failed deleting unknown".split(" ");
 
@@ -30,14 +31,17 @@ function matchesName(pattern, name) {
 /** The state by which a VM is filtered. @param {Vm} vm */
 export const filterState = (vm) => (vm.status.silent ? "unknown" : vm.status.state);
 
-/** `env=prod,team=web` is two labels; other commas belong to the value. @param {string} text @param {Record<string, string>} labels */
-function hasLabels(text, labels) {
-  /** @param {string} label */
-  const has = (label) => {
-    const at = label.indexOf("=");
-    return labels[label.slice(0, at).trim()] === label.slice(at + 1);
-  };
-  return has(text) || text.split(/,(?=\s*[a-zA-Z0-9][\w./-]*=)/).every(has);
+/** One label as it is stored, or a list. @param {string} text @returns {(vm: Vm) => boolean} */
+function hasLabels(text) {
+  const [key, value] = text.split(/=(.*)/);
+  /** @type {[string, string][]} */
+  let wanted = [[key, value]];
+  try {
+    wanted = Object.entries(parseLabels(text));
+  } catch {
+    // Such a text can still be the value of one label, as the links in the list give it.
+  }
+  return ({ labels }) => labels[key] === value || wanted.every(([key, value]) => labels[key] === value);
 }
 
 /** @param {string} word @returns {(vm: Vm) => boolean} */
@@ -50,8 +54,8 @@ function term(word) {
   const value = word.slice(at + 1);
   if (key === "node") return (vm) => vm.node === value;
   if (key === "template") return (vm) => vm.template.name === value;
-  if (key.startsWith("label.")) return (vm) => hasLabels(word.slice("label.".length), vm.labels);
-  if (key !== "status") return (vm) => hasLabels(word, vm.labels);
+  if (key.startsWith("label.")) return hasLabels(word.slice("label.".length));
+  if (key !== "status") return hasLabels(word);
   if (!STATES.includes(value)) throw new Error(`"${value}" is not a status; there are ${STATES.join(", ")}`);
   return (vm) => filterState(vm) === value;
 }

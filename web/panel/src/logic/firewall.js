@@ -6,30 +6,23 @@ import { parseLabels, words } from "./labels.js";
 /** Longer lists of VMs or rules are cut off. */
 const LIST_MAX = 8;
 
-/** Labels that a VM must all have. @param {string[]} pairs */
-function selector(pairs) {
-  const labels = parseLabels(pairs.join("\n"));
-  if (Object.keys(labels).length < new Set(pairs).size)
-    throw new Error("a label is given with two values, and no VM can have both; add a rule for each");
-  return labels;
-}
-
 /**
  * One rule for each port and source. As in `net allow`, the labels of `from` together are one source.
  * @param {Record<string, string>} values @returns {Api.NetRuleSpec[]}
  */
 export function allowRules({ to, ports, from }) {
   if (!words(ports).length) throw new Error("give a port, or all");
-  const labels = words(from).filter((part) => part.includes("="));
-  const networks = words(from).filter((part) => !part.includes("="));
+  const parts = words(from.replace(/\s*=\s*/g, "="));
+  const labels = parts.filter((part) => part.includes("="));
+  const networks = parts.filter((part) => !part.includes("="));
   const wrong = networks.find((part) => !/^[\d./]+$/.test(part));
   if (wrong) throw new Error(`"${wrong}" is neither a label such as app=web nor a network such as 10.1.0.0/24`);
   const sources = [
-    ...(labels.length ? [{ from: selector(labels) }] : []),
+    ...(labels.length ? [{ from: parseLabels(labels.join(",")) }] : []),
     ...networks.map((network) => ({ from_network: networkOf(network) })),
   ];
   return words(ports).flatMap((port) =>
-    (sources.length ? sources : [{}]).map((source) => ({ to: selector(words(to)), ports: port, ...source })),
+    (sources.length ? sources : [{}]).map((source) => ({ to: parseLabels(to), ports: port, ...source })),
   );
 }
 

@@ -89,6 +89,6 @@ export const isCommand = (remedy) =>
 
 /** A size as the API takes it. With a plus before it, it is added to the present one. @param {string} text @param {number} [present] */
 export function sizeValue(text, present = 0) {
-  const [, number, unit] = /^\+\s*(\d+(?:\.\d+)?)\s*([KMGT])(?:i?B)?$/i.exec(text) ?? [];
+  const [, number, unit] = /^\+\s*(\d+(?:\.\d+)?)\s*([KMGT])i?B?$/i.exec(text) ?? [];
   return unit ? present + Math.round(Number(number) * 1024 ** " KMGT".indexOf(unit.toUpperCase())) : text;
 }

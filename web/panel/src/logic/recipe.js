@@ -1,5 +1,6 @@
 // A request to create a VM, written as a command of waifuctl or as a file for `waifuctl apply`.
 import { cardsOf } from "./cards.js";
+import { labelText } from "./labels.js";
 
 /**
  * @typedef {object} VmRequest
@@ -58,17 +59,15 @@ function otherOption([name, value]) {
 export function asCommand(vm, count = 1) {
   /** @param {Record<string, string | undefined>} options */
   const given = (options) => Object.entries(options).flatMap(([name, value]) => (value ? [option(name, value)] : []));
-  /** @param {string} name @param {Record<string, string>} values */
-  const pairs = (name, values = {}) => Object.entries(values).map((pair) => option(name, pair.join("=")));
   const parts = [
     ["waifuctl create", ...given({ "-n": vm.name })].join(" "),
     given({ "-t": vm.template, "-c": vm.cpus?.toString(), "-m": vm.memory, "-d": vm.disk }).join(" "),
     ...given({ "--node": vm.node, "--node-label": vm.node_labels, "--spread": vm.spread }),
     ...given({ "--address": vm.address, "--pool": vm.pool, "--cd": vm.cd }),
-    ...pairs("--add-disk", vm.disks),
+    ...Object.entries(vm.disks ?? {}).map((disk) => option("--add-disk", disk.join("="))),
     ...cardsOf(vm).map(({ bridge, vlans }) => option("--bridge", vlans ? `${bridge}:${vlans}` : bridge)),
     ...(vm.forwards ?? []).map((ports) => option("--forward", ports)),
-    ...pairs("--label", vm.labels),
+    ...Object.entries(vm.labels ?? {}).map((label) => option("--label", labelText(label))),
     ...Object.entries(vm.secure_boot ? { ...vm, firmware: "secure" } : vm).flatMap(otherOption),
     ...(count > 1 ? [`--count ${count}`] : []),
   ];

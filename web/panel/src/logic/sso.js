@@ -28,9 +28,16 @@ export function providerFields(provider = {}) {
   const fields = [
     { name: "issuer", label: "Issuer URL", value: issuer, required: true, hint: "Exactly as the provider writes it." },
     { name: "client_id", label: "Client ID", value: client_id, required: true },
-    { name: "client_secret", kind: "password", label: "Client secret", hint: has_secret ? kept : "If it has one." },
+    {
+      name: "client_secret",
+      option: "secret-file",
+      kind: "password",
+      label: "Client secret",
+      hint: has_secret ? kept : "If it has one.",
+    },
     {
       name: "urls",
+      option: "url",
       kind: "lines",
       label: "Addresses of the panel",
       value: urls?.join("\n"),
@@ -53,6 +60,7 @@ export function providerFields(provider = {}) {
     },
     {
       name: "ca",
+      option: "provider-ca",
       kind: "lines",
       label: "CA of the provider",
       hint: has_ca ? kept : "In PEM, if the hosts do not trust its certificate.",

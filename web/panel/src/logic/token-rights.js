@@ -1,8 +1,8 @@
 // The role, scope and limits of a token or of a group's rule: as the fields of a form, as a request, and as text.
 import { count, size, sizeInput } from "./format.js";
-import { labelsText, lines, parseLabels, words } from "./labels.js";
+import { LABELS_HINT, labelsText, lines, parseLabels, words } from "./labels.js";
 import { OUTSIDE } from "./settings.js";
-import { choices } from "./splits.js";
+import { choices, sizeIn } from "./splits.js";
 
 /** @typedef {Partial<Api.ApiTokenCreate>} Rights */
 
@@ -10,7 +10,7 @@ import { choices } from "./splits.js";
 const cardsOf = ({ bridges = [], vlans = {} }) => [...bridges, ...Object.entries(vlans).map((pair) => pair.join(":"))];
 
 /** A limit of zero is a limit. @param {number | undefined} bytes */
-const sizeLimit = (bytes) => (bytes === 0 ? "0" : sizeInput(bytes));
+const sizeLimit = (bytes) => (bytes === 0 ? "0G" : sizeInput(bytes));
 
 /** The first is the role. @param {"token" | "group"} holder @param {Rights} [rights] @returns {Field[]} */
 export const rightsFields = (holder, rights = {}) => [
@@ -30,7 +30,7 @@ export const rightsFields = (holder, rights = {}) => [
     kind: "lines",
     label: "Scope",
     value: labelsText(rights.scope ?? {}),
-    hint: `Optional. One KEY=VALUE on each line: the ${holder} sees only VMs with all these labels.`,
+    hint: `Optional. ${LABELS_HINT} The ${holder} sees only VMs with all these labels.`,
   },
   {
     name: "max_vms",
@@ -40,8 +40,14 @@ export const rightsFields = (holder, rights = {}) => [
     hint: "Optional, like the next ones.",
   },
   { name: "max_cpus", kind: "number", label: "Most CPUs in the scope", value: rights.max_cpus?.toString() },
-  { name: "max_memory", label: "Most memory in the scope", value: sizeLimit(rights.max_memory) },
-  { name: "max_disk", label: "Most disk space in the scope", value: sizeLimit(rights.max_disk) },
+  {
+    name: "max_memory",
+    label: "Most memory in the scope",
+    value: sizeLimit(rights.max_memory),
+    split: sizeIn("G"),
+    hint: "A VM counts with the memory that it can grow to.",
+  },
+  { name: "max_disk", label: "Most disk space in the scope", value: sizeLimit(rights.max_disk), split: sizeIn("G") },
   {
     name: "bridges",
     label: "Bridges for the VMs in the scope",

@@ -47,6 +47,7 @@ function editProvider(provider) {
   ask({
     title: provider ? "Change the provider" : "Set up single sign-on",
     fields: providerFields(provider),
+    command: "waifuctl cluster sso set",
     submit: "Test and save",
     run: (values) =>
       confirm((dryRun) => send("PATCH", `/cluster/sso${dryRun}`, providerRequest(values)), "end", {

@@ -136,7 +136,7 @@ export default view(html, (life) => {
     }),
     auditTable: table({
       caption: "Audit log",
-      empty: "No commands have been recorded.",
+      empty: "No recorded command matches.",
       rows: () => audit.value && [...audit.value].reverse(),
       key: (entry) => entry.index,
       columns: [

@@ -3,9 +3,10 @@ import Alpine from "@alpinejs/csp";
 import { send, upload } from "../api/client.js";
 import { query } from "../logic/addresses.js";
 import { capitalized, size, sizeOf } from "../logic/format.js";
-import { lines, parseLabels } from "../logic/labels.js";
+import { LABELS_HINT, lines, parseLabels } from "../logic/labels.js";
 import { missingRight } from "../logic/rights.js";
 import { plainField } from "../logic/setting-fields.js";
+import { sizeIn } from "../logic/splits.js";
 import { recall, remember } from "../store/preferences.js";
 import { enqueue } from "../store/queue.js";
 import { resource } from "../store/resource.js";
@@ -55,7 +56,7 @@ function askForChoices(files) {
   const fields = [
     { name: "name", label: "Name" },
     { name: "cpus", kind: "number", label: "CPUs" },
-    { name: "memory", label: "Memory" },
+    { name: "memory", label: "Memory", split: sizeIn("G") },
     { name: "node", kind: "select", label: "Node", options: nodes },
     { name: "bridges", label: "Bridges", hint: "One for each network card that it keeps, separated by commas." },
     { name: "stopped", kind: "check", label: "Leave it stopped" },
@@ -63,7 +64,7 @@ function askForChoices(files) {
     { name: "pool", label: "Pool", isRare: true },
     { name: "boot_disk", label: "Disk to boot from", isRare: true },
     { name: "without", label: "Disks to leave out", hint: "Separated by commas.", isRare: true },
-    { name: "labels", kind: "lines", label: "Labels", hint: "One KEY=VALUE on each line.", isRare: true },
+    { name: "labels", kind: "lines", label: "Labels", hint: LABELS_HINT, isRare: true },
   ];
   ask({
     title: `Choices for ${files.names}`,

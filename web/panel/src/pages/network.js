@@ -9,6 +9,7 @@ import { resource } from "../store/resource.js";
 import { store, whyNoChange } from "../store/store.js";
 import { refresh } from "../store/sync.js";
 import { ask } from "../ui/dialog.js";
+import { save } from "../ui/download.js";
 import { factList } from "../ui/lists.js";
 import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
@@ -24,11 +25,13 @@ function askToAdd(net) {
     async run({ name }) {
       const { privateKey, publicKey } = (await import("../logic/mesh-key.js")).newKeyPair();
       const { ip } = await send("POST", "/net/peers", { name, key: publicKey });
+      const text = wireguardConfig(net, ip, { privateKey });
       ask({
         title: `Configuration of ${name}`,
-        text: "Scan the code in the WireGuard app, or save the text as waifu.conf and run wg-quick up ./waifu.conf. Both contain the private key, which is not shown again.",
+        text: "Scan the code in the WireGuard app, or download the file and run wg-quick up ./waifu.conf. Both contain the private key, which is not shown again.",
         qr: wireguardConfig(net, ip, { privateKey, forApp: true }),
-        copies: [{ what: "configuration", text: wireguardConfig(net, ip, { privateKey }) }],
+        copies: [{ what: "configuration", text }],
+        action: { label: "Download waifu.conf", run: () => save("waifu.conf", text) },
       });
     },
   });

@@ -6,7 +6,7 @@ import { cordon, evacuation, removeNode } from "../actions/nodes.js";
 import { read, send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
 import { moment, sentence, sizeOf, word } from "../logic/format.js";
-import { labelPatch, labelsText, parseLabels } from "../logic/labels.js";
+import { LABELS_HINT, labelPatch, labelsText, parseLabels } from "../logic/labels.js";
 import { memo } from "../logic/memo.js";
 import { nodeState, roleText } from "../logic/states.js";
 import { resource } from "../store/resource.js";
@@ -55,7 +55,7 @@ function editLabels({ name, labels }) {
         kind: "lines",
         label: "Labels",
         value: labelsText(labels),
-        hint: "One KEY=VALUE on each line.",
+        hint: LABELS_HINT,
       },
     ],
     submit: "Save",

@@ -12,6 +12,12 @@ import html from "./sign-in.html";
 /** The tab keeps the wanted page under this name while it is at the provider, whose redirect URI is fixed. */
 const NEXT = "next";
 
+/** The server's words for an unknown token are for programs. @param {unknown} error */
+function explain(error) {
+  if (problemOf(error).code !== "unauthenticated") throw error;
+  throw new Error("this token or link is unknown, expired or revoked; a link works only once");
+}
+
 export default view(html, (life) => {
   const form = Alpine.reactive({ token: "", isBusy: false, problem: /** @type {Problem | undefined} */ (undefined) });
   /** @type {import("../store/resource.js").Resource<Api.SignInWays>} */
@@ -30,7 +36,7 @@ export default view(html, (life) => {
   }
 
   /** @param {string} token */
-  const submit = (token) => attempt(() => signIn(token.trim()).then(proceed));
+  const submit = (token) => attempt(() => signIn(token.trim()).then(proceed, explain));
 
   async function leaveForProvider() {
     /** @type {Api.SignInBegun} */

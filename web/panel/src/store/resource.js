@@ -20,6 +20,7 @@ import { store } from "./store.js";
 export function resource(life, path, { seconds = 30, followsChanges = true } = {}) {
   /** @type {Resource<T>} */
   const state = Alpine.reactive({ value: undefined, problem: undefined });
+  let shown = "";
   const load = coalesce(async () => {
     const wanted = path();
     if (!wanted || life.signal.aborted) return;
@@ -27,7 +28,10 @@ export function resource(life, path, { seconds = 30, followsChanges = true } = {
       (value) => ({ value, problem: undefined }),
       (error) => ({ problem: problemOf(error) }),
     );
-    if (wanted === path()) Object.assign(state, outcome);
+    if (wanted !== path()) return;
+    // The value of another path would look like an answer to this one.
+    Object.assign(state, wanted === shown ? {} : { value: undefined }, outcome);
+    shown = wanted;
   }, 300);
   life.watch(() => `${path()} ${followsChanges && store.revision}`, load);
   life.every(seconds * 1000, load);

@@ -1,6 +1,7 @@
 // The one dialog: a question, a small form, a menu or a result. A refusal leaves it open with everything that was typed.
 import Alpine from "@alpinejs/csp";
 import { problemOf } from "../api/client.js";
+import { inWordsOf } from "../logic/own-words.js";
 import { reportFailure } from "../store/queue.js";
 import { guard, route } from "../store/route.js";
 import html from "./dialog.html";
@@ -49,10 +50,12 @@ export function ask(dialog) {
       const values = Object.fromEntries(fields.map(({ name }) => [name, String(data.get(name) ?? "").trim()]));
       Object.assign(form, { isBusy: true, problem: undefined });
       try {
+        const blank = fields.find(({ name, required, kind }) => required && kind !== "file" && !values[name]);
+        if (blank) throw new Error(`the field “${blank.label}” is empty`);
         await dialog.run?.(values, data);
         close();
       } catch (error) {
-        form.problem = problemOf(error);
+        form.problem = inWordsOf(problemOf(error), fields, dialog.command);
         requestAnimationFrame(() => element.querySelector("[role=alert]")?.scrollIntoView({ block: "nearest" }));
         // The user may have closed the dialog while the request was running.
         if (state.shown !== shown && !dialog.isQueued) reportFailure(dialog.title, error);

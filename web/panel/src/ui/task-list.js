@@ -151,7 +151,7 @@ export const taskList = view(html, () => ({
   }),
   jobs: table({
     caption: "Your actions",
-    rows: ownJobs,
+    rows: () => ownJobs().reverse(),
     key: (job) => job.id,
     columns: [
       { title: "Action", cell: (job) => job.title },

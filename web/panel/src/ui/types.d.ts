@@ -49,6 +49,8 @@ interface Split {
 
 interface Field extends Part {
   name: string;
+  /** The option of waifuctl for it, if that has another name. */
+  option?: string;
   hint?: string;
   /** It takes the place of the hint. */
   caution?: string;
@@ -70,6 +72,8 @@ interface Dialog {
   /** The lines are titles with long texts. */
   isPlan?: boolean;
   fields?: Field[];
+  /** The command of waifuctl that does the same. Remedies then name the fields instead. */
+  command?: string;
   /** Texts to copy, each with a noun for its button. */
   copies?: { what: string; text: string }[];
   qr?: string;

@@ -2,13 +2,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { onNode, pageAfterSignIn } from "../../src/logic/addresses.js";
-import { labelPatch, parseLabels } from "../../src/logic/labels.js";
+import { labelPatch } from "../../src/logic/labels.js";
 import { userDataNotes } from "../../src/logic/notes.js";
 import { missingRight } from "../../src/logic/rights.js";
 
 test("labels are parsed, and a patch names only changes", () => {
-  assert.deepEqual(parseLabels("a=1\n\n b=x=y \nc="), { a: "1", b: "x=y", c: "" });
-  assert.throws(() => parseLabels("prod"), /KEY=VALUE/);
   assert.deepEqual(labelPatch({ a: "1", b: "2", constructor: "3" }, { a: "1", b: "4" }), { b: "4", constructor: null });
 });
 

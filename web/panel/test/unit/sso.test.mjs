@@ -31,7 +31,7 @@ test("the form of a rule loses no limit", () => {
   assert.deepEqual(again({ ...rights, max_memory: 1536 * 2 ** 20, max_disk: 0 }), {
     ...rights,
     max_memory: "1536M",
-    max_disk: "0",
+    max_disk: "0G",
   });
   assert.deepEqual(again({ role: "admin" }), { role: "admin" });
 });

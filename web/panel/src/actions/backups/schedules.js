@@ -1,7 +1,9 @@
 // Adding, changing and ending schedules of backups, and their table.
+
 import { scheduleFor } from "../../logic/backup-forms.js";
 import { everyText, nextRun, scheduleSubject } from "../../logic/backups.js";
 import { CLUSTER_STATE } from "../../logic/coverage.js";
+import { LABELS_HINT } from "../../logic/labels.js";
 import { store, vmIdOf } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
@@ -47,7 +49,7 @@ const subjectFields = () => [
     ],
     hint: "To schedule a single VM, use the tab Backups on its page.",
   },
-  { name: "labels", label: "Labels", kind: "lines", hint: "One KEY=VALUE on each line." },
+  { name: "labels", label: "Labels", kind: "lines", hint: LABELS_HINT },
 ];
 
 /** @param {readonly Api.BackupTarget[] | undefined} targets @param {Vm} [vm] @returns {Action} */

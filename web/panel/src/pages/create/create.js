@@ -1,28 +1,29 @@
 // The form for a new VM. The server checks it and chooses a node while the user types.
 import Alpine from "@alpinejs/csp";
-import { problemOf, send } from "../../api/client.js";
+import { problemOf } from "../../api/client.js";
 import { EXPIRES } from "../../logic/expiry.js";
 import { count, moment, sentence, size } from "../../logic/format.js";
 import { labelsText } from "../../logic/labels.js";
 import { isAboutUserData, userDataNotes } from "../../logic/notes.js";
+import { inWordsOf } from "../../logic/own-words.js";
 import { hashOf } from "../../logic/password.js";
-import { asCommand, asFile } from "../../logic/recipe.js";
 import { settingFields, settingText } from "../../logic/setting-fields.js";
 import { choiceText, valueIn } from "../../logic/settings.js";
 import { sizeIn } from "../../logic/splits.js";
 import { isIso, templateLabel } from "../../logic/templates.js";
 import { recall, remember } from "../../store/preferences.js";
-import { enqueue } from "../../store/queue.js";
 import { go, route } from "../../store/route.js";
-import { hasLevel4, hosts, putVm, store, whyNoChange } from "../../store/store.js";
+import { hasLevel4, hosts, store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
 import { cloudInitFields } from "../../ui/cloud-init-fields.js";
 import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
 import { fieldNames, withFields } from "../../ui/fields.js";
+import { lazy } from "../../ui/lazy.js";
 import { view } from "../../ui/view.js";
 import html from "./create.html";
 import { emptyDraft, requestOf, SIZES } from "./draft.js";
+import { copiesOf, createAll, tryAll } from "./many.js";
 
 /** More templates than this are offered in a select instead of side by side. */
 const PICKS_MAX = 4;
@@ -38,50 +39,35 @@ const usual = Alpine.reactive({});
 
 /** These have fields further up. */
 const PLACED = ["node_labels", "spread", "pool", "cluster_card"];
-const COUNT_MAX = 100;
+/** The fields that the page draws itself, for the texts of problems. */
+const OWN_FIELDS = Object.entries({
+  name: "Name",
+  cpus: "CPUs",
+  memory: "Memory",
+  disk: "Root disk",
+  disks: "Disks",
+  ssh_keys: "SSH keys",
+  node: "Node",
+  node_labels: "It must have",
+  spread: "Spread by",
+  pool: "Pool",
+  cd: "CD",
+  address: "Address",
+  forwards: "Forwarded ports",
+  labels: "Labels",
+}).map(([name, label]) => ({ name, label }));
 
 const templates = () => [...store.templates].sort((a, b) => Number(isIso(a)) - Number(isIso(b)));
 const chosen = () => store.templates.find(({ name }) => name === draft.template);
 const installs = () => store.templates.some((template) => template.name === draft.template && isIso(template));
-const number = () => Number(draft.count);
 
 function request() {
-  if (!Number.isInteger(number()) || number() < 1 || number() > COUNT_MAX)
-    throw new Error(`the number of VMs must be from 1 to ${COUNT_MAX}`);
-  if (number() > 1 && draft.forwards.trim())
-    throw new Error("several VMs cannot each have the same port; give them a label, and forward to that label");
   // An installer reads no cloud-init data.
   const given = installs() ? { ...draft, keys: "", password: "", cd: "" } : draft;
   return requestOf(given, installs() ? 0 : (chosen()?.versions[0]?.virtual_size ?? 0), store.settings, usual);
 }
 
-/** Queues several VMs, which are named as by `create --count`. @param {ReturnType<typeof request>} vm */
-function createMany(vm) {
-  for (let index = 1; index <= number(); index++) {
-    const name = vm.name && `${vm.name}-${index}`;
-    enqueue(`Create ${name ?? "a VM"}`, async () => {
-      const created = await send("POST", "/vms", { ...vm, name });
-      return `${created.vm.name} is on ${created.vm.node}.`;
-    });
-  }
-  return "/vms";
-}
-
-/** @param {ReturnType<typeof request>} wanted */
-async function createOne(wanted) {
-  const { vm } = await send("POST", "/vms", wanted);
-  putVm(vm);
-  return `/vms/${vm.name}${installs() && wanted.start ? "/screen" : ""}`;
-}
-
-/** The request as a text, or the mistake in the form as a comment. */
-function preview(/** @type {(vm: ReturnType<typeof request>) => string} */ write) {
-  try {
-    return write(request());
-  } catch (error) {
-    return `# ${problemOf(error).detail}`;
-  }
-}
+const requests = () => copiesOf(request(), draft.count);
 
 /** @param {Api.Placement | undefined} placement */
 function candidates(placement) {
@@ -141,11 +127,11 @@ export default view(withFields(html), (life) => {
   );
 
   const key = () => (draft.template && !whyNoChange("vm") ? JSON.stringify(draft) : "");
-  /** @type {import("../../store/resource.js").Resource<Api.PlacementPreview & {tried: string}>} */
-  const check = trial(life, key, async () => ({
-    tried: key(),
-    ...(await send("POST", "/vms?dry_run=true", request())),
-  }));
+  /** @type {import("../../store/resource.js").Resource<Api.PlacementPreview & {tried: string, nodes: string[]}>} */
+  const check = trial(life, key, async () => {
+    const tried = key();
+    return { tried, ...(await tryAll(requests(), () => tried === key())) };
+  });
   /** @param {Api.VmSetting} setting */
   const planned = (setting) => settingText(valueIn(setting, check.value?.hardware ?? {}));
   life.watch(
@@ -196,10 +182,11 @@ export default view(withFields(html), (life) => {
     sending.isBusy = true;
     try {
       if (draft.password) draft.hash ||= await hashOf(draft.password);
-      const page = number() > 1 ? createMany(request()) : await createOne(request());
+      const screen = installs() && draft.start ? "/screen" : "";
+      const names = await createAll(requests());
       remember("ssh-keys", draft.keys);
       Object.assign(draft, emptyDraft());
-      go(page);
+      go(names.length > 1 ? "/vms" : `/vms/${names[0]}${screen}`);
     } catch (error) {
       sending.problem = problemOf(error);
       if (notes().some((note) => note.isError)) focusEditor(life.root);
@@ -257,21 +244,28 @@ export default view(withFields(html), (life) => {
       if (isIso(template)) return "Installer (ISO)";
       return `${moment(version?.added_at, store.now)}, on ${count(version?.nodes?.length ?? 0, "node")}`;
     },
-    nameHint: () =>
-      draft.name.trim()
-        ? `Other guests reach it as ${draft.name.trim()}.${store.net?.domain ?? ""}`
-        : "Without a name, it gets a generated one.",
+    nameHint() {
+      const name = draft.name.trim();
+      if (!name) return "Without a name, it gets a generated one.";
+      if (Number(draft.count) > 1) return `The VMs are named ${name}-1 to ${name}-${Number(draft.count)}.`;
+      return `Other guests reach it as ${name}.${store.net?.domain ?? ""}`;
+    },
+    verdict() {
+      const who = Number(draft.count) > 1 ? "They" : "It";
+      if (check.value) return `${who} would run on ${check.value.nodes.join(", ")}`;
+      return check.problem ? `${who} cannot be created like this` : "Placement";
+    },
+    worded: (/** @type {Problem | undefined} */ one) => one && inWordsOf(one, [...OWN_FIELDS, ...fields()]),
     errorOf: (/** @type {string[]} */ ...fields) =>
       (problem()?.errors ?? [])
         .filter(({ field }) => fields.includes(field))
-        .map(({ field, message }) => `${field}: ${message}`)
+        .map(({ field, message }) => `${OWN_FIELDS.find(({ name }) => name === field)?.label}: ${message}`)
         .join("; "),
     warnings: () => (check.value?.warnings ?? []).filter((warning) => !isAboutUserData(warning)),
     placementReason: () =>
       check.value?.placement.tie ? "No other node fits better." : sentence(check.value?.placement.reason ?? ""),
     candidates: () => candidates(check.value?.placement),
-    command: () => preview((vm) => asCommand(vm, number())),
-    file: () => preview((vm) => asFile(Object.assign(vm, { name: vm.name ?? "my-vm" }))),
+    same: lazy(async () => (await import("./same.js")).sameAsText(request, requests)),
     addDisk: () =>
       draft.disks.push({ name: draft.disks.length ? `data${draft.disks.length + 1}` : "data", size: "10" }),
   };

@@ -1,6 +1,6 @@
 // What the user has entered for a new VM, and the request that follows from it.
 import { publicKeys } from "../../logic/keys.js";
-import { parseLabels, words } from "../../logic/labels.js";
+import { labelsText, parseLabels, words } from "../../logic/labels.js";
 import { withPassword } from "../../logic/password.js";
 import { settingValue } from "../../logic/setting-fields.js";
 import { sizeIn } from "../../logic/splits.js";
@@ -61,6 +61,7 @@ export function requestOf(draft, leastDisk, settings, usual = {}) {
   const preset = SIZES.find(({ id }) => id === draft.size);
   const keys = publicKeys(draft.keys);
   const labels = parseLabels(draft.labels);
+  if (!preset && !/^\s*\d*\s*$/.test(draft.cpus)) throw new Error("the number of CPUs must be a whole number");
   const forwards = words(draft.forwards);
   const disks = Object.fromEntries(draft.disks.map(({ name, size }) => [name.trim(), inGib(size)]));
   if (Object.keys(disks).length < draft.disks.length) throw new Error("two disks have the same name");
@@ -82,7 +83,7 @@ export function requestOf(draft, leastDisk, settings, usual = {}) {
     memory: preset ? preset.memory : inGib(draft.memory) || undefined,
     disk: (preset ? presetDisk : inGib(draft.disk)) || undefined,
     node: draft.node || undefined,
-    node_labels: draft.nodeLabels.trim() || undefined,
+    node_labels: labelsText(parseLabels(draft.nodeLabels), ",") || undefined,
     spread: draft.spread.trim() || undefined,
     address: draft.address.trim() || undefined,
     pool: draft.pool || undefined,

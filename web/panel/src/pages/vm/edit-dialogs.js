@@ -5,7 +5,7 @@ import { changeVm, power } from "../../actions/vms.js";
 import { read } from "../../api/client.js";
 import { EXPIRES, expiryText } from "../../logic/expiry.js";
 import { sizeInput, sizeValue } from "../../logic/format.js";
-import { labelPatch, labelsText, parseLabels } from "../../logic/labels.js";
+import { LABELS_HINT, labelPatch, labelsText, parseLabels } from "../../logic/labels.js";
 import { settingFields, settingText, settingValue } from "../../logic/setting-fields.js";
 import { valueIn } from "../../logic/settings.js";
 import { sizeIn } from "../../logic/splits.js";
@@ -115,8 +115,13 @@ export function askForSettings(vm) {
     labels: Object.keys(vm.labels),
   });
   for (const field of fields) if (["failover", "max_loss"].includes(field.name) && canFailOver(vm)) field.group = "";
-  const hint = "One KEY=VALUE on each line.";
-  fields.splice(1, 0, { name: "labels", kind: "lines", label: "Labels", value: labelsText(vm.labels), hint });
+  fields.splice(1, 0, {
+    name: "labels",
+    kind: "lines",
+    label: "Labels",
+    value: labelsText(vm.labels),
+    hint: LABELS_HINT,
+  });
   /** @type {Record<string, (text: string) => unknown>} */
   const parsers = { labels: (text) => labelPatch(vm.labels, parseLabels(text)) };
   for (const setting of store.settings) parsers[setting.name] = (text) => settingValue(setting, text);

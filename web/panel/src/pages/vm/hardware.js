@@ -100,7 +100,7 @@ function diskActions(vm, disk) {
     submit: `Detach ${name}`,
     run: async () => putVm(await send("POST", `/vms/${vm.id}/disks/${name}/detach`)),
   });
-  const save = exportDisk(`${vm.name}-${name || "root"}`, `/vms/${vm.id}`, "operator", name);
+  const save = exportDisk(`${vm.name}-${name || "root"}`, `/vms/${vm.id}`, "operator", vm.node, name);
   return name ? [grow, move, save, detach, remove] : [grow, move, save];
 }
 

@@ -33,7 +33,7 @@ const setNote = (vm, name, note) =>
 function askToTake(vm) {
   ask({
     title: `Take a snapshot of ${vm.name}`,
-    text: "It contains all disks, but not the memory. The guest keeps running.",
+    text: `It contains all disks${vm.desired === "stopped" ? "." : ", but not the memory. The guest keeps running."}`,
     fields: [
       { name: "snapshot", label: "Name", hint: "Optional. By default the name contains the time." },
       { name: "note", kind: "lines", label: "Note" },

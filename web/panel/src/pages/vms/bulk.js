@@ -1,8 +1,8 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
 import { changeVm, confirmed, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
-import { send } from "../../api/client.js";
+import { read, send } from "../../api/client.js";
 import { count } from "../../logic/format.js";
-import { lines, parseLabels } from "../../logic/labels.js";
+import { LABELS_HINT, labelPatch, labelsText, relabelling } from "../../logic/labels.js";
 import { whyNoChange, whyNotAllowed } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 
@@ -22,14 +22,25 @@ function askForLabels(vms) {
   ask({
     title: `Label ${count(vms.length, "VM")}`,
     fields: [
-      { name: "add", kind: "lines", label: "Labels to set", hint: "One KEY=VALUE on each line." },
-      { name: "remove", kind: "lines", label: "Labels to remove", hint: "One key on each line." },
+      { name: "add", kind: "lines", label: "Labels to set", hint: LABELS_HINT },
+      {
+        name: "remove",
+        kind: "lines",
+        label: "Labels to remove",
+        hint: "Their keys, or KEY=VALUE to remove only that value.",
+      },
     ],
     submit: "Change labels",
     run({ add, remove }) {
-      const labels = { ...Object.fromEntries(lines(remove).map((key) => [key, null])), ...parseLabels(add) };
-      if (!Object.keys(labels).length) throw new Error("enter a label to set or to remove");
-      forEach(vms, "Label", (vm) => changeVm(vm, { labels }).then(() => "Labels changed."));
+      const after = relabelling(add, remove);
+      forEach(vms, "Label", async ({ id }) => {
+        /** @type {Vm} */
+        const vm = await read(`/vms/${id}`);
+        const labels = labelPatch(vm.labels, after(vm.labels));
+        if (Object.keys(labels).length) await changeVm(vm, { labels });
+        const all = labelsText(after(vm.labels), ", ");
+        return `Labels ${Object.keys(labels).length ? "changed" : "unchanged"}. It has ${all.length > 200 ? count(Object.keys(after(vm.labels)).length, "label") : all || "none"}.`;
+      });
     },
   });
 }

@@ -56,7 +56,7 @@ function diskActions({ node, file, vm_id, size: bytes }) {
   return [
     { label: "Attach…", name: `Attach ${file}`, reason: reason || whyNoVm, run: () => ask(attach) },
     { label: "Make a VM…", name: `Make a VM of ${file}`, reason, run: () => ask(copy) },
-    exportDisk(file.replace(/\.qcow2$/, ""), `/disks/${node}/${name}`, "admin"),
+    exportDisk(file.replace(/\.qcow2$/, ""), `/disks/${node}/${name}`, "admin", node),
     { label: "Delete…", name: `Delete ${file}`, reason, run: () => ask(remove) },
   ];
 }

@@ -17,7 +17,7 @@ export const signInSteps = {
     const response = await page.goto(`${origins[0]}/nodes`);
     assert.equal((await response.securityDetails()).subjectName, new URL(origins[0]).hostname);
     await signIn(page, "not-a-token");
-    await page.getByRole("alert").waitFor();
+    await sees(page.getByRole("alert"), "This token or link is unknown");
     await page.getByText("Did the browser warn").click();
     await inspect(page);
     await signIn(page, token);

@@ -189,6 +189,43 @@ export const upkeepSteps = {
     await closeDialog(page);
   },
 
+  async "several VMs are checked by their real names"(page) {
+    /** @param {string} number */
+    async function fill(number) {
+      await visit(page, "/create?template=tiny");
+      await field(page, "Name").fill("pair");
+      await field(page, "Labels").fill("env = test, team=web");
+      await field(page, "Start it at once").uncheck();
+      await page.getByText("Copies, version and cloud-init").click();
+      await field(page, "Number of VMs").fill(number);
+    }
+    await fill("2");
+    await sees(page, "They would run on");
+    await button(page, "Create VM").click();
+    await row(page, "pair-2").waitFor();
+    await fill("3");
+    await sees(page, "They cannot be created like this");
+    await button(page, "Create VM").click();
+    await sees(page.getByRole("alert"), "pair-1");
+    assert.equal(await field(page, "Name").inputValue(), "pair");
+    for (const [name, text] of Object.entries({ "Number of VMs": "1", Name: "", Labels: "" }))
+      await field(page, name).fill(text);
+    await field(page, "Start it at once").check();
+  },
+
+  async "a list of labels is split, and the result is shown"(page) {
+    await visit(page, "/vms?q=pair+team=web,env=test", "pair-2");
+    await field(page, "Select all listed VMs").check();
+    await button(page, "Label…").click();
+    await confirm(page, "Change labels", { "Labels to set": "a=1,b=2", "Labels to remove": "team=db" });
+    await sees(row(page, "Label pair-2"), "It has env=test, team=web, a=1, b=2.");
+    await button(page, "Delete…").click();
+    await confirm(page, "Delete 2 VMs", { confirm: "2", "Erase the disks at once; this cannot be undone": true });
+    await sees(page, "No VM matches");
+    await sees(row(page, "Delete pair-2"), "Done");
+    await button(page, "Clear finished").click();
+  },
+
   async "deleting several VMs asks for their number"(page) {
     await visit(page, "/vms?q=old-", "old-2");
     await field(page, "Select all listed VMs").check();
