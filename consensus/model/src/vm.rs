@@ -46,8 +46,8 @@ pub struct Vm {
     /// The generation that asked for one boot from the CD, until the guest has started. Since feature level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cd_boot: Option<Generation>,
-    /// How long the guest may take to shut down, in seconds, as given with the last stop or reboot. None means the
-    /// default, zero means immediately.
+    /// How long the guest may take to shut down, in seconds, as given with the last stop or reboot. With none, they
+    /// never force it off; with zero, immediately.
     pub grace: Option<u32>,
     /// The log time of the last power command (start, stop, pause, resume or reboot), even if it changed nothing.
     /// None before feature level 2.

@@ -1,8 +1,8 @@
 //! Finds VMs that need attention, and why, for `list`, `cluster status` and `doctor`.
 
-use crate::{context::Context, views::doctor::DoctorRow};
+use crate::{context::Context, output::now, views::doctor::DoctorRow};
 use futures::future::{join, join_all};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 use waifud_api::{
     doctor::{Check, Finding},
     vm::{Vm, VmStatus},
@@ -47,6 +47,7 @@ pub(crate) async fn rows(context: &Context, vms: &[Vm]) -> Vec<DoctorRow> {
 }
 
 const TOPIC: &str = "VMs";
+const SHUTS_DOWN_WITHIN: Duration = Duration::from_mins(5);
 
 struct VmProblem<'a> {
     vm: &'a Vm,
@@ -97,6 +98,9 @@ fn problem(vm: &Vm) -> Option<&'static str> {
         VmState::Failed => Some("has failed"),
         VmState::Crashed => Some("has crashed"),
         VmState::Unknown => Some("is unknown to its node"),
+        VmState::Stopping if vm.status.since.is_some_and(|since| since.age(now()) >= SHUTS_DOWN_WITHIN) => {
+            Some("has not shut down")
+        }
         VmState::Paused if settled => Some("is paused, but should run"),
         VmState::Running if vm.status.unseen => Some("does not answer at its address"),
         _ => None,
@@ -127,6 +131,8 @@ mod tests {
         };
         assert_eq!(of(|vm| vm.status.unseen = true), Some("does not answer at its address"));
         assert_eq!(of(|vm| vm.status.state = VmState::Failed), Some("has failed"));
+        assert_eq!(of(|vm| vm.status.state = VmState::Stopping), Some("has not shut down"));
+        assert_eq!(of(|vm| (vm.status.state, vm.status.since) = (VmState::Stopping, Some(now()))), None);
         assert_eq!(of(|vm| vm.status.state = VmState::Paused), Some("is paused, but should run"));
         assert_eq!(of(|vm| (vm.status.state, vm.desired) = (VmState::Paused, Desired::Paused)), None);
         assert_eq!(of(|vm| (vm.status.state, vm.phase) = (VmState::Failed, Phase::Deleting)), None);

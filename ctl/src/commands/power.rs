@@ -34,7 +34,7 @@ pub(crate) struct OffArgs {
     /// Power off immediately; data that the guest has not written to disk is lost
     #[arg(short, long, conflicts_with = "grace")]
     force: bool,
-    /// How long the guest may take to shut down before it is powered off: 90s, 10m [default: 1m]
+    /// Power off if the guest has not shut down after this time: 90s, 10m [default: never]
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     grace: Option<Duration>,
 }
@@ -70,6 +70,14 @@ impl Verb {
     /// Whether guests lose data that they have not written to disk.
     const fn loses_data(self) -> bool {
         matches!(self, Self::Stop(Some(0)) | Self::Reboot(Some(0)))
+    }
+
+    /// How long it takes at most until the guest is powered off, if that was asked for.
+    fn grace(self) -> Duration {
+        match self {
+            Self::Stop(Some(seconds)) | Self::Reboot(Some(seconds)) => Duration::from_secs(seconds.into()),
+            _ => Duration::ZERO,
+        }
     }
 
     const fn command(self) -> &'static str {
@@ -185,13 +193,14 @@ async fn settle(context: &Context, vm: Vm, verb: Verb) -> Result<(), Failure> {
     let (doing, done) = verb.progress_texts();
     let clock = context.progress.phase(&format!("{doing} {}", vm.name));
     let (begun, mut hinted) = (Instant::now(), false);
-    let vm = wait::until(context, vm, goal, |vm| {
+    let timeout = context.timeout.unwrap_or(wait::timeout(context) + verb.grace());
+    let vm = wait::until_within(context, vm, goal, timeout, |vm| {
         let is_asked =
             vm.status.state == VmState::Stopping || (vm.status.state == VmState::Running && vm.status.pending);
         if !hinted && verb.asks_guest() && is_asked && begun.elapsed() >= SLOW_GUEST {
             hinted = true;
             context.hint(&format!(
-                "the guest of {} has not shut down yet and may hang. To power it off now: {} --force {}",
+                "the guest of {} has not shut down yet. To power it off now: {} --force {}",
                 vm.name,
                 verb.command(),
                 vm.name

@@ -41,7 +41,10 @@ use waifud_api::{
     time::Time,
     vm::Vm,
 };
-use waifud_model::{observed::VmState, vm::Phase};
+use waifud_model::{
+    observed::VmState,
+    vm::{Desired, Phase},
+};
 
 /// The default for `--timeout`: long enough to copy a template over a slow network.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -221,6 +224,13 @@ async fn watch(
             failing_since = None;
         }
         if Instant::now() >= deadline {
+            if vm.status.state == VmState::Stopping
+                && !was_silent
+                && vm.status.migration.is_none()
+                && goal != Goal::Gone
+            {
+                return Err(still_on(&vm, start.elapsed()));
+            }
             let message = format!("{} is not {} after {} ", vm.name, goal.state(), short_span(start.elapsed()))
                 + &if was_silent {
                     format!("({} is silent; it was {}); {} will continue later", vm.node, vm.status.state, vm.node)
@@ -268,6 +278,17 @@ async fn watch(
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+/// The end of a wait for a guest that does not shut down.
+fn still_on(vm: &Vm, waited: Duration) -> Failure {
+    let (name, verb) = (&vm.name, if vm.desired == Desired::Stopped { "stop" } else { "reboot" });
+    let message = format!(
+        "the guest of {name} has not shut down after {}, and is still on; the {verb} stays requested. To cut its power: \
+         waifuctl {verb} --force {name}",
+        short_span(waited)
+    );
+    Failure::ended(Exit::TimedOut, message, Goal::Settled.follow(name))
 }
 
 /// Reads a VM even if it was renamed. Nodes before version 0.3 know no ids, and then report it as missing.

@@ -120,8 +120,8 @@ pub struct VmRename {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct GraceQuery {
-    /// How many seconds the guest has to shut down before it is forced off: at most 86400 (a day), 60 by default. Zero
-    /// forces it off immediately.
+    /// How many seconds the guest has to shut down before it is forced off: at most 86400 (a day). Zero forces it off
+    /// immediately. Without it, the guest is never forced off, and the VM is `stopping` until the guest has shut down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(maximum = 86400)]
     pub grace: Option<u32>,

@@ -108,6 +108,11 @@ impl FakeHypervisor {
         }
     }
 
+    /// All guests react to their power buttons again.
+    pub fn heed_shutdowns(&self) {
+        lock(&self.world).guests.values_mut().for_each(|guest| guest.ignores_shutdown = false);
+    }
+
     /// Sets whether the guest rejects all live changes, so that they have to wait for its next start.
     pub fn refuse_live_changes(&self, vm: VmId, refuses_live_changes: bool) {
         if let Some(guest) = lock(&self.world).guests.get_mut(&vm) {

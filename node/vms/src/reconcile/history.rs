@@ -32,6 +32,8 @@ pub(super) struct VmHistory {
     asked: Option<(Instant, Instant)>,
     /// When the present stop of the guest began.
     stopping: Option<Instant>,
+    /// The grace period of the guest in the last pass.
+    grace: Option<Duration>,
     /// The memory that the guest was started with, until another size is requested.
     boot_memory: Option<ByteSize>,
     up_since: Option<Instant>,
@@ -106,7 +108,13 @@ impl VmHistory {
                 if now - up_since >= settings.stable_after {
                     self.restarts = 0;
                 }
-                let over = |(first, _): &(Instant, Instant)| now - *first >= settings.timeouts.grace;
+                let grace = domain.and_then(|domain| settings.timeouts.grace_of(vm, domain));
+                // The time that a stop has waited without a grace period does not count towards one that is given later.
+                if std::mem::replace(&mut self.grace, grace).is_none() && grace.is_some() {
+                    self.stopping = None;
+                    self.asked = self.asked.map(|(_, last)| (now, last));
+                }
+                let over = |(_, last): &(Instant, Instant)| now - *last >= settings.timeouts.grace;
                 // A guest that has yet to restart is still being asked, and its grace period goes on.
                 let stays_on = vm.power() != Desired::Stopped && !needs_restart;
                 if stays_on && self.asked.as_ref().is_some_and(over) {
@@ -156,8 +164,8 @@ impl VmHistory {
     }
 
     /// The remaining time until a guest that is being stopped is forced off; none if that time is over.
-    pub(super) fn forced_off_in(&self, grace: Duration, now: Instant) -> Option<Duration> {
-        let left = grace.saturating_sub(now - self.stopping?);
+    pub(super) fn forced_off_in(&self, now: Instant) -> Option<Duration> {
+        let left = self.grace?.saturating_sub(now - self.stopping?);
         (!left.is_zero()).then_some(left)
     }
 

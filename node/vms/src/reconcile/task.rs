@@ -396,8 +396,7 @@ impl Task {
         self.taken = None;
         self.failures = self.failures.saturating_add(1);
         let settings = &self.shared.settings;
-        let grace = desired.map(|desired| settings.timeouts.with(&desired.vm).grace);
-        let forced_off_in = grace.and_then(|grace| self.history.forced_off_in(grace, Instant::now()));
+        let forced_off_in = self.history.forced_off_in(Instant::now());
         // A guest that cannot be asked to shut down is forced off as soon as its grace period is over.
         let wait = settings.retry.delay(self.failures).min(forced_off_in.unwrap_or(Duration::MAX));
         let causes = chain(error);

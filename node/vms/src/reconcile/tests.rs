@@ -10,7 +10,7 @@ mod stops;
 mod verbs;
 mod world;
 
-use super::{GuestTimeouts, Hold, Step, VmLocation};
+use super::{Hold, Step, VmLocation};
 use std::time::Duration;
 use tokio::time::Instant;
 use waifud_hypervisor::{DomainState, Hypervisor as _, OffReason, fake::HypervisorOp};
@@ -176,22 +176,6 @@ async fn guest_shuts_down_on_request() {
     world.seen(vm, VmState::Stopped, 2).await;
     assert_eq!(world.hypervisor.state(vm), Some(DomainState::Off(OffReason::ShutDown)));
     world.reported(vm, EventKind::Stopped, false).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn guest_that_ignores_shutdown_is_forced_off_after_grace_period() {
-    let world = World::start();
-    let vm = world.add(1);
-    world.seen(vm, VmState::Running, 1).await;
-    world.hypervisor.ignore_shutdown(vm);
-    let _ = world.changes(vm);
-    world.set_power(vm, Desired::Stopped);
-    let asked = Instant::now();
-    world.seen(vm, VmState::Stopped, 2).await;
-    assert_eq!(asked.elapsed().as_secs(), GuestTimeouts::default().grace.as_secs());
-    let mut expected = vec![HypervisorOp::Shutdown; 6];
-    expected.extend([HypervisorOp::ForceStop, HypervisorOp::Define]);
-    assert_eq!(world.changes(vm), expected);
 }
 
 #[tokio::test(start_paused = true)]

@@ -169,8 +169,9 @@ impl World {
     }
 }
 
-/// Repairs everything on a host, except guests that ignore the power button: their owner must handle them.
+/// Repairs everything on a host. A stop without a grace period would wait for ever for a guest that ignores its power button.
 pub(crate) fn repair(host: &Host) {
+    host.hypervisor.heed_shutdowns();
     host.hypervisor.faults.heal();
     host.hypervisor.lose_events(false);
     host.hypervisor.set_down(false);

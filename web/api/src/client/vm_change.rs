@@ -17,7 +17,7 @@ impl Client {
         self.verb(paths::VM_START, name, &[]).await
     }
 
-    /// Stops a VM. The guest has `grace` seconds to shut down before it is forced off, or the default time.
+    /// Stops a VM. The guest has `grace` seconds to shut down before it is forced off. Without, it never is.
     pub async fn stop_vm(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_STOP, name, &within(grace)).await
     }

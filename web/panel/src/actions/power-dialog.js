@@ -4,7 +4,8 @@ import { ask } from "../ui/dialog.js";
 import { nameOrCount } from "./vms.js";
 
 const GRACES = [
-  { value: "", label: "Wait up to a minute, then power off" },
+  { value: "", label: "Wait as long as it takes" },
+  { value: "60", label: "Wait up to a minute, then power off" },
   { value: "600", label: "Wait up to ten minutes, then power off" },
   { value: "3600", label: "Wait up to an hour, then power off" },
   { value: "0", label: "Power off at once; unwritten data is lost" },

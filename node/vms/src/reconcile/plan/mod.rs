@@ -14,6 +14,8 @@
 //!            release   Shutdown ─ (grace) ─ ForceStop ─ HandOver ─ as deleting ───────────────────────► gone
 //! ```
 //!
+//! A stop or a reboot that names no grace period has no `ForceStop`: the guest is asked until it has shut down.
+//!
 //! A domain is redefined before every start, which undoes changes by other tools before they take effect.
 
 pub(super) mod claim;
@@ -127,7 +129,7 @@ pub enum Attempt {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GuestTimeouts {
-    /// How long a guest may take to shut down before it is forced off, unless its VM sets another time.
+    /// How long a guest usually takes to shut down at most. Work that needs it off then forces it off.
     pub grace: Duration,
     /// How often the shutdown request is repeated: a guest that is still booting ignores it.
     pub ask_again: Duration,
@@ -149,10 +151,19 @@ impl Default for GuestTimeouts {
 }
 
 impl GuestTimeouts {
-    /// The same, with the grace period of `vm` if it has one.
-    #[must_use]
-    pub fn with(self, vm: &Vm) -> Self {
-        Self { grace: vm.grace.map_or(self.grace, |seconds| Duration::from_secs(seconds.into())), ..self }
+    /// How long this guest may take to shut down before it is forced off. None if it is never forced off.
+    pub(in crate::reconcile) fn grace_of(&self, vm: &Vm, domain: &Domain) -> Option<Duration> {
+        let named = vm.grace.map(|seconds| Duration::from_secs(seconds.into()));
+        // The record keeps the grace period of a reboot that is over, which must not hurry later work.
+        let is_requested = !vm.is_released() && (vm.desired == Desired::Stopped || domain.booted.reboots < vm.reboots);
+        let is_moving = vm.power() != vm.desired;
+        if is_requested && named.is_some() {
+            named
+        } else if vm.is_released() || is_moving || domain.booted.disk_life < vm.disk_life {
+            named.max(Some(self.grace))
+        } else {
+            None
+        }
     }
 }
 
@@ -192,7 +203,8 @@ impl Plan {
     /// True if the guest is being stopped: it is asked to shut down, or has some time left to do so.
     #[must_use]
     pub fn is_stop(&self) -> bool {
-        self.steps.contains(&Step::Shutdown) || matches!(self.hold, Some(Hold::Asked(_) | Hold::Job(_)))
+        self.steps.contains(&Step::Shutdown)
+            || matches!(self.hold, Some(Hold::Asked(_) | Hold::StillOn(_) | Hold::Job(_)))
     }
 
     /// The kinds of pending changes, in the short form that is sent to the other nodes.
@@ -220,10 +232,11 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
     }
     let plan = match vm.power() {
         Desired::Running | Desired::Paused => keep_running(vm, seen, recent, timeouts),
-        Desired::Stopped => keep_stopped(vm, seen, recent, &timeouts.with(vm)),
+        Desired::Stopped => keep_stopped(vm, seen, recent, timeouts),
     };
     let plan = devices::restrict(plan, seen);
-    let plan = obstacle::restrict(plan, seen, vm.power() == Desired::Stopped);
+    let may_force = seen.domain.as_ref().is_some_and(|domain| timeouts.grace_of(vm, domain).is_some());
+    let plan = obstacle::restrict(plan, seen, vm.power() == Desired::Stopped, may_force);
     fence(migration::restrict(plan, vm, seen), vm, seen)
 }
 

@@ -1,4 +1,4 @@
-//! Takes from a plan what the state of the VM's storage does not allow. A VM can always be stopped.
+//! Takes from a plan what the state of the VM's storage does not allow. A VM can always be forced off.
 
 use super::{Hold, Observed, Plan, Step, word};
 use waifud_hypervisor::DomainState;
@@ -15,7 +15,7 @@ pub enum Obstacle {
     Waiting(String),
 }
 
-pub(super) fn restrict(mut plan: Plan, seen: &Observed, must_be_off: bool) -> Plan {
+pub(super) fn restrict(mut plan: Plan, seen: &Observed, must_be_off: bool, may_force: bool) -> Plan {
     let state = seen.domain.as_ref().map(|domain| domain.state).filter(|state| state.is_active());
     let why = match (&seen.obstacle, state) {
         (None, _) => return plan,
@@ -30,8 +30,12 @@ pub(super) fn restrict(mut plan: Plan, seen: &Observed, must_be_off: bool) -> Pl
             plan.steps.retain(|step| state.is_some() && *step != Step::Resume);
             why
         }
-        (Some(Obstacle::Unavailable(_)), Some(DomainState::Paused(_))) if must_be_off => {
-            return Plan::act(VmState::Stopping, vec![Step::ForceStop]);
+        // It would have to be resumed to shut down.
+        (Some(Obstacle::Unavailable(why)), Some(DomainState::Paused(_))) if must_be_off => {
+            if may_force || plan.steps == [Step::ForceStop] {
+                return Plan::act(VmState::Stopping, vec![Step::ForceStop]);
+            }
+            return Plan::hold(VmState::Stopping, Hold::Storage(why.clone()));
         }
         (Some(Obstacle::Unavailable(_)), Some(_)) if must_be_off => return plan,
         (Some(Obstacle::Unavailable(why)), _) => {

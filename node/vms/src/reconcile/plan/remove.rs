@@ -11,7 +11,7 @@ pub(super) fn delete(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &Guest
             return Plan::hold(VmState::Deleting, Hold::Storage(why.clone()));
         }
         if let Some(domain) = seen.domain.as_ref().filter(|domain| domain.state.is_active()) {
-            return ask_to_stop(domain.state, recent, &timeouts.with(vm));
+            return ask_to_stop(vm, domain, recent, timeouts);
         }
     }
     let mut plan = remove(seen, true);

@@ -26,17 +26,17 @@ pub(super) fn keep_running(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: 
             None => match needed_again(vm, seen) {
                 // A guest that is already shutting down has to be off before anything is fetched for it.
                 steps if !steps.is_empty() && recent.asked.is_none() => Plan::act(word(state), steps),
-                _ => stop_for_restart(vm, domain, recent, &timeouts.with(vm)),
+                _ => stop_for_restart(vm, domain, recent, timeouts),
             },
         },
         state => {
             // A guest that was asked to shut down for an earlier generation may still do so. If it were already recorded as
             // satisfying this one, that would look like a shutdown from inside.
-            if let Some((first, _)) = recent.asked
+            if let Some((_, last)) = recent.asked
                 && domain.started != Some(vm.generation)
-                && first < timeouts.grace
+                && last < timeouts.grace
             {
-                return Plan::hold(VmState::Stopping, Hold::Asked(timeouts.grace - first));
+                return Plan::hold(VmState::Stopping, Hold::Asked(timeouts.grace - last));
             }
             keep_on(vm, seen, domain, state, recent, timeouts)
         }
@@ -80,7 +80,7 @@ fn stop_for_restart(vm: &Vm, domain: &Domain, recent: &Recent, timeouts: &GuestT
     if is_recreated && vm.spec.hardware.disks.is_empty() {
         Plan::act(VmState::Stopping, vec![Step::ForceStop])
     } else {
-        ask_to_stop(domain.state, recent, timeouts)
+        ask_to_stop(vm, domain, recent, timeouts)
     }
 }
 

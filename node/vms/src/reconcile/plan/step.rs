@@ -97,8 +97,10 @@ pub enum Adjust {
 pub enum Hold {
     /// The guest was asked to shut down; it is checked again after this time.
     Asked(Duration),
+    /// The same for a guest that takes unusually long, and that will not be forced off.
+    StillOn(Duration),
     /// Another tool has paused a guest that must be off, for a job that ends by itself. The guest is asked to shut down
-    /// after the job, and forced off after this time.
+    /// after the job, and checked again after this time.
     Job(Duration),
     /// The guest died; it is started again after this time.
     Restart(Duration),
@@ -148,6 +150,7 @@ impl Hold {
     pub const fn look_again(&self) -> Option<Duration> {
         match self {
             Self::Asked(after)
+            | Self::StillOn(after)
             | Self::Job(after)
             | Self::Restart(after)
             | Self::Adjusting(after)
@@ -248,7 +251,10 @@ pub(in crate::reconcile) fn missing_disk(name: Option<&DiskName>, path: Option<&
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked(_) => f.write_str("the guest was asked to shut down and has some time left to do so"),
+            Self::Asked(_) => f.write_str("the guest was asked to shut down"),
+            Self::StillOn(_) => f.write_str(
+                "the guest is still on, although it was asked to shut down; its power is cut only if you force that",
+            ),
             Self::Job(_) => f.write_str(
                 "another tool has paused the guest, for a snapshot, a dump or a migration; it is shut down afterwards",
             ),

@@ -4,12 +4,12 @@ use super::{
     GuestTimeouts, Hold, Observed, Plan, Recent, Step,
     prepare::{has_old_roots, lost, missing, prepare, preparing, unwanted_disks},
 };
-use waifud_hypervisor::{DomainState, PauseReason};
+use waifud_hypervisor::{Domain, DomainState, PauseReason};
 use waifud_model::{observed::VmState, vm::Vm};
 
 pub(super) fn keep_stopped(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
     match &seen.domain {
-        Some(domain) if domain.state.is_active() => ask_to_stop(domain.state, recent, timeouts),
+        Some(domain) if domain.state.is_active() => ask_to_stop(vm, domain, recent, timeouts),
         domain => {
             let complete = seen.image && seen.reserved && (vm.spec.hardware.cd.is_none() || seen.cd.is_some());
             let is_current = domain.as_ref().is_some_and(|d| d.defined == Some(vm.generation) && !d.edited);
@@ -33,18 +33,21 @@ pub(super) fn old_roots(vm: &Vm, seen: &Observed) -> Vec<Step> {
     has_old_roots(vm, seen).then_some(Step::RemoveOldRoots).into_iter().collect()
 }
 
-/// Asks a running guest to shut down, and forces it off after the grace period, even if it could not be asked.
-pub(super) fn ask_to_stop(state: DomainState, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
+/// Asks a running guest to shut down. If it has a grace period, forces it off after that, even if it could not be asked.
+pub(super) fn ask_to_stop(vm: &Vm, domain: &Domain, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
     let begun = recent.stopping.max(recent.asked.map(|(first, _)| first)).unwrap_or_default();
-    let left = timeouts.grace.saturating_sub(begun);
-    if left.is_zero() || state == DomainState::Paused(PauseReason::Starting) {
+    let left = timeouts.grace_of(vm, domain).map(|grace| grace.saturating_sub(begun));
+    // A guest that is still starting has not run, so it has nothing to lose.
+    if left.is_some_and(|left| left.is_zero()) || domain.state == DomainState::Paused(PauseReason::Starting) {
         return Plan::act(VmState::Stopping, vec![Step::ForceStop]);
     }
-    match (state, recent.asked) {
-        (DomainState::ShuttingDown, _) => Plan::hold(VmState::Stopping, Hold::Asked(left)),
+    let waits = if left.is_none() && begun >= timeouts.grace { Hold::StillOn } else { Hold::Asked };
+    let left = left.unwrap_or(timeouts.ask_again);
+    match (domain.state, recent.asked) {
+        (DomainState::ShuttingDown, _) => Plan::hold(VmState::Stopping, waits(left)),
         (DomainState::Paused(PauseReason::Busy), _) => Plan::hold(VmState::Stopping, Hold::Job(left)),
         (_, Some((_, last))) if last < timeouts.ask_again => {
-            Plan::hold(VmState::Stopping, Hold::Asked((timeouts.ask_again - last).min(left)))
+            Plan::hold(VmState::Stopping, waits((timeouts.ask_again - last).min(left)))
         }
         // libvirt refuses the request while the guest is paused.
         (DomainState::Paused(_), _) => Plan::act(VmState::Stopping, vec![Step::Resume, Step::Shutdown]),

@@ -179,8 +179,11 @@ fn plan_for_a_guest_that_stopped_by_itself() {
 
 #[test]
 fn plan_for_a_desired_stopped_guest() {
-    let stop = vm(2, Desired::Stopped);
-    let stop = Some(&stop);
+    let patient = vm(2, Desired::Stopped);
+    let stop = Vm { grace: Some(60), ..patient.clone() };
+    let (stop, patient) = (Some(&stop), Some(&patient));
+    let away = Some(Obstacle::Unavailable("no pool".to_owned()));
+    let stuck = Observed { obstacle: away, ..all(Paused(PauseReason::DiskError), 1, Some(1)) };
     let asked = |first, last| Recent { asked: Some((secs(first), secs(last))), ..idle() };
     let tried = |secs_ago| Recent { stopping: Some(secs(secs_ago)), ..idle() };
     let running = all(Running, 1, Some(1));
@@ -191,6 +194,9 @@ fn plan_for_a_desired_stopped_guest() {
             ("asked just now", stop, running.clone(), asked(1, 1)),
             ("asked, no reaction", stop, running.clone(), asked(10, 10)),
             ("asked often, grace period nearly over", stop, running.clone(), asked(57, 7)),
+            ("no grace period, asked for long", patient, running.clone(), asked(3600, 4)),
+            ("no grace period, paused without its pool", patient, stuck.clone(), tried(3600)),
+            ("paused without its pool", stop, stuck, idle()),
             ("grace period over", stop, running, asked(60, 5)),
             ("paused, grace period over", stop, all(Paused(PauseReason::Asked), 1, Some(1)), asked(60, 0)),
             ("going down", stop, all(ShuttingDown, 1, Some(1)), asked(20, 20)),
@@ -212,6 +218,9 @@ fn plan_for_a_desired_stopped_guest() {
             asked just now: stopping (Asked(9s))
             asked, no reaction: stopping Shutdown
             asked often, grace period nearly over: stopping (Asked(3s))
+            no grace period, asked for long: stopping (StillOn(6s))
+            no grace period, paused without its pool: stopping (Storage("no pool"))
+            paused without its pool: stopping ForceStop
             grace period over: stopping ForceStop
             paused, grace period over: stopping ForceStop
             going down: stopping (Asked(40s))
@@ -333,7 +342,7 @@ fn plan_for_pause_and_resume() {
             its disk is full after a while: paused Resume
             paused, must be off: stopping Resume Shutdown
             its disk is full, must be off: stopping Resume Shutdown
-            a snapshot is taken, must be off: stopping (Job(60s))
+            a snapshot is taken, must be off: stopping (Job(10s))
         "#]],
     );
 }

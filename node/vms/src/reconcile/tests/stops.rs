@@ -32,6 +32,36 @@ async fn paused_guest_is_resumed_before_it_is_asked_to_stop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stop_and_reboot_cut_the_power_only_after_a_named_grace() {
+    for (desired, reboots, end) in [(Desired::Stopped, 0, VmState::Stopped), (Desired::Running, 1, VmState::Running)] {
+        let (world, vm) = running().await;
+        world.hypervisor.ignore_shutdown(vm);
+        world.change(vm, |vm| (vm.desired, vm.reboots) = (desired, reboots));
+        tokio::time::sleep(Duration::from_secs(605)).await;
+        assert_eq!(world.changes(vm), [HypervisorOp::Shutdown; 61]);
+        let status = world.reconciler().status(vm).unwrap();
+        assert_eq!(status.observation.state, VmState::Stopping);
+        assert!(status.held().unwrap().contains("still on"));
+
+        let asked = Instant::now();
+        world.change(vm, |vm| vm.grace = Some(30));
+        world.seen(vm, end, 3).await;
+        assert_eq!(asked.elapsed().as_secs(), 30);
+        assert!(world.changes(vm).contains(&HypervisorOp::ForceStop));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_root_disk_forces_a_guest_off_after_a_minute() {
+    let (world, vm) = running().await;
+    world.hypervisor.ignore_shutdown(vm);
+    let asked = Instant::now();
+    world.change(vm, |vm| (vm.desired, vm.disk_life) = (Desired::Stopped, 2));
+    world.seen(vm, VmState::Stopped, 2).await;
+    assert_eq!(asked.elapsed().as_secs(), 60);
+}
+
+#[tokio::test(start_paused = true)]
 async fn refused_shutdown_request_does_not_extend_the_grace_period() {
     let (world, vm) = running().await;
     world.hypervisor.faults.fail(HypervisorOp::Shutdown, u32::MAX);

@@ -270,7 +270,7 @@ fn plan_for_reboot_and_recreate() {
         &[
             ("to be rebooted", Some(&reboot), live(&before), idle()),
             ("to be rebooted, asked", Some(&reboot), live(&before), asked(5)),
-            ("to be rebooted, grace period over", Some(&reboot), live(&before), asked(60)),
+            ("to be rebooted, no reaction", Some(&reboot), live(&before), asked(60)),
             ("to be rebooted at once", Some(&hard), live(&before), idle()),
             ("to be rebooted, already off", Some(&reboot), state(live(&before), Off(ShutDown)), idle()),
             (
@@ -304,7 +304,7 @@ fn plan_for_reboot_and_recreate() {
         expect![[r#"
             to be rebooted: stopping Shutdown
             to be rebooted, asked: stopping (Asked(5s))
-            to be rebooted, grace period over: stopping ForceStop
+            to be rebooted, no reaction: stopping Shutdown
             to be rebooted at once: stopping ForceStop
             to be rebooted, already off: preparing EnsureRoot DefineDomain Start
             to be rebooted, but paused: paused
