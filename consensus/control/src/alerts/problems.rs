@@ -2,7 +2,7 @@
 
 use super::{
     losses::{self, Sources},
-    watch::{Found, NO_QUORUM, Problem},
+    watch::{Found, NO_QUORUM, NODE_DOWN, Problem},
 };
 use crate::{
     Control,
@@ -41,7 +41,7 @@ struct Examination<'a> {
     observed: Arc<Observed>,
     now: Timestamp,
     nodes: Vec<Node>,
-    /// The nodes that are cordoned, or were stopped on purpose.
+    /// The nodes whose loss is no news: see [`may_be_off`].
     quiet: BTreeSet<NodeId>,
     /// The node that has not returned from its turn in a reboot.
     overdue: Option<NodeId>,
@@ -80,9 +80,9 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     let leads = has_quorum && status.role == Role::Leader;
     let is_off = |node: NodeId| node != me && open.contains_key(&Alert::off(node, now).key());
     let overdue = reboot.and_then(|reboot| reboot.overdue(now));
-    let is_quiet =
+    let is_meant =
         |node: &&Node| ((node.cordoned && !node.is_witness()) || is_off(node.id)) && Some(node.id) != overdue;
-    let quiet: BTreeSet<_> = nodes.iter().filter(is_quiet).map(|node| node.id).collect();
+    let quiet = may_be_off(control, nodes.iter().filter(is_meant).map(|node| node.id).collect()).await?;
     // A removed node has an old state.
     let speaks = !quiet.contains(&me) && !observed.removed && !control.power.is_shutting_down();
     let tells_losses = control.consensus.check_level(level::FOURTH).is_ok();
@@ -125,6 +125,22 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     Ok(Found { judged: judged.map(|(key, _)| key.clone()).collect(), problems: all.problems, has_quorum, cluster })
 }
 
+/// Those of the nodes that are cordoned or were stopped on purpose on which no VM should run, or whose turn in a reboot it is.
+async fn may_be_off(control: &Control, meant: Vec<NodeId>) -> Result<BTreeSet<NodeId>, ControlError> {
+    let read = control.consensus.read(move |view| {
+        let rebooting = view.reboot()?.and_then(|reboot| reboot.going_down().map(|turn| turn.node));
+        let should_run = |vm: &Vm| vm.phase == Phase::Live && vm.desired != Desired::Stopped;
+        let mut quiet = BTreeSet::new();
+        for node in meant {
+            if Some(node) == rebooting || !view.vms_on(node)?.iter().any(should_run) {
+                quiet.insert(node);
+            }
+        }
+        Ok(quiet)
+    });
+    Ok(read.await?)
+}
+
 impl Examination<'_> {
     /// Notes whether a condition holds, if that is known.
     fn note(&mut self, Rule(kind, judge, part, minutes): Rule<'_>, holds: Option<bool>, subject: String, body: &str) {
@@ -165,7 +181,7 @@ impl Examination<'_> {
     async fn losses(&mut self, open: &BTreeMap<String, Alert>, at_risk: &BTreeSet<NodeId>) -> Result<(), ControlError> {
         let (control, now) = (self.control, self.now);
         let down = |node: &Node| Alert {
-            kind: "node_down".to_owned(),
+            kind: NODE_DOWN.to_owned(),
             judge: Judge::Leader,
             part: node.id.to_string(),
             subject: format!("node {} does not answer", node.name),

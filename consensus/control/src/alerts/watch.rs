@@ -18,6 +18,7 @@ const WELL_FOR: Duration = Duration::from_mins(5);
 const SINGLY: usize = 3;
 /// The kind that is an event, and so has no end.
 pub(super) const FAILOVER: &str = "failover";
+pub(super) const NODE_DOWN: &str = "node_down";
 pub(super) const NO_QUORUM: &str = "no_quorum";
 
 #[derive(Debug, Clone)]
@@ -83,7 +84,7 @@ impl Watch {
         let (step, well) = (now.since(std::mem::replace(&mut self.looked, now)), std::mem::take(&mut self.well));
         let problems: BTreeMap<_, _> = found.problems.iter().map(|problem| (problem.alert.key(), problem)).collect();
         self.spells.retain(|key, spell| problems.contains_key(key) || now.since(spell.seen) < WELL_FOR);
-        let (mut changes, mut reports) = (Vec::new(), Vec::new());
+        let mut new = Vec::new();
         for (key, problem) in &problems {
             // All nodes share this key, so that of another node, which may be over, must not hide a new one.
             let old = open.get(key);
@@ -94,7 +95,14 @@ impl Watch {
             let spell = self.spells.entry(key.clone()).and_modify(|spell| spell.lasted += step);
             let spell = spell.or_insert(Spell { began: now, lasted: Duration::ZERO, seen: now });
             (spell.began, spell.seen) = (spell.began.min(now), now);
-            if spell.lasted >= problem.after {
+            new.push((*problem, *spell, old));
+        }
+        // Problems that share a headline go together, or the later ones would send the same text again.
+        let due = new.iter().filter(|(problem, spell, _)| spell.lasted >= problem.after);
+        let headlines: BTreeSet<_> = due.filter_map(|(problem, ..)| problem.headline.clone()).collect();
+        let (mut changes, mut reports) = (Vec::new(), Vec::new());
+        for (problem, spell, old) in new {
+            if spell.lasted >= problem.after || problem.headline.as_ref().is_some_and(|text| headlines.contains(text)) {
                 let mut problem = Problem::clone(problem);
                 problem.alert.since = spell.began;
                 if now.since(spell.began) > spell.lasted {
@@ -125,13 +133,15 @@ impl Watch {
 pub(super) fn notices(reports: &[Report], cluster: &str) -> Vec<Notice> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for Report { problem, is_over } in reports {
-        groups.entry((*is_over, &problem.headline, &problem.alert.kind)).or_default().push(problem);
+        let kind = if problem.headline.is_some() { None } else { Some(&problem.alert.kind) };
+        groups.entry((*is_over, &problem.headline, kind)).or_default().push(problem);
     }
-    let (mut notices, mut headlines) = (Vec::new(), BTreeSet::new());
-    for ((is_over, headline, _), all) in groups {
-        let is_repeat = headline.as_ref().is_some_and(|headline| !headlines.insert(headline));
+    let mut notices = Vec::new();
+    for ((is_over, headline, _), mut all) in groups {
+        // The message is named after the alert whose end is reported too.
+        all.sort_by_key(|problem| problem.alert.kind != NODE_DOWN);
         for some in all.chunks(if all.len() > SINGLY || headline.is_some() { all.len() } else { 1 }) {
-            notices.push(Notice { is_repeat, ..notice(some, is_over, cluster) });
+            notices.push(notice(some, is_over, cluster));
         }
     }
     notices
@@ -150,10 +160,12 @@ fn notice(all: &[&Problem], is_over: bool, cluster: &str) -> Notice {
     };
     let keys: Vec<_> = all.iter().map(|problem| problem.alert.key()).collect();
     let since = Time(first.since);
-    let fields =
-        json!({ "event": "alert", "alert": first.kind, "state": state, "key": keys[0], "keys": keys, "since": since });
+    let kinds: BTreeSet<_> = all.iter().map(|problem| &problem.alert.kind).collect();
+    let fields = json!({
+        "event": "alert", "alert": first.kind, "alerts": kinds, "state": state, "key": keys[0], "keys": keys, "since": since,
+    });
     let body = format!("{}\n\n{cluster}", body.trim_end());
-    Notice { subject: format!("waifud: {word}{subject}"), body, fields, is_repeat: false }
+    Notice { subject: format!("waifud: {word}{subject}"), body, fields }
 }
 
 fn span(time: Duration) -> String {
@@ -230,6 +242,24 @@ mod tests {
             let after = changes.iter().fold(open.values().next().cloned(), |open, change| change.after(open));
             assert_eq!((reports.len(), after.unwrap().subject.as_str()), (count, subject));
         }
+    }
+
+    #[test]
+    fn lost_host_sends_one_text() {
+        let of = |kind: &str| {
+            let (kind, part, subject) = (kind.to_owned(), String::new(), String::new());
+            let alert = Alert { kind, judge: Judge::Leader, part, subject, since: Timestamp(0) };
+            let headline = Some("n2 is lost.".to_owned());
+            Problem { headline, ..Problem::new(alert, Duration::from_mins(4), String::new()) }
+        };
+        let (mut watch, open) = (Watch::default(), BTreeMap::new());
+        let mut found = Found { problems: vec![of(NODE_DOWN)], ..Found::default() };
+        watch.look(&found, &open, Timestamp(0));
+        found.problems.push(of(FAILOVER));
+        let (changes, reports) = watch.look(&found, &open, Timestamp(240_000));
+        let [notice] = &notices(&reports, "")[..] else { panic!("{reports:?}") };
+        assert_eq!((changes.len(), &notice.fields["alert"]), (2, &json!(NODE_DOWN)));
+        assert_eq!(notice.fields["alerts"], json!([FAILOVER, NODE_DOWN]));
     }
 
     #[test]

@@ -12,9 +12,6 @@ pub struct Notice {
     pub body: String,
     /// An object for programs.
     pub fields: serde_json::Value,
-    /// People have just got the same text, so it goes only to the webhook, whose programs expect each kind of alert.
-    #[serde(skip)]
-    pub is_repeat: bool,
 }
 
 #[async_trait]

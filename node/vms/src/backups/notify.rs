@@ -17,6 +17,6 @@ impl Backups {
         let subject = format!("waifud: a backup of {of} {what}");
         let body = format!("Node {node}, target {target}: {why}\n\nSee: waifuctl backup status");
         let fields = json!({ "event": "backup_failed", "vm": vm, "node": node, "target": target, "error": why });
-        self.node.outbox.add(Notice { subject, body, fields, is_repeat: false }).await;
+        self.node.outbox.add(Notice { subject, body, fields }).await;
     }
 }

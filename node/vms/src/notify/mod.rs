@@ -72,7 +72,7 @@ async fn beat(url: Option<String>) -> Result<(), String> {
 pub async fn test(settings: Notify) -> Result<(), String> {
     let subject = "waifud: a test".to_owned();
     let body = "Alerts arrive like this message.".to_owned();
-    let notice = Notice { subject, body, fields: serde_json::json!({ "event": "test" }), is_repeat: false };
+    let notice = Notice { subject, body, fields: serde_json::json!({ "event": "test" }) };
     let mut results = futures::future::join_all(WAYS.map(|way| send(&settings, way, notice.clone()))).await;
     results.push(beat(settings.heartbeat.clone()).await);
     let failures: Vec<_> = results.into_iter().filter_map(Result::err).collect();
@@ -91,7 +91,7 @@ pub async fn maintain_heartbeat(consensus: Handle, periodic: Periodic) {
     work.await;
 }
 
-/// Records that this node is stopped on purpose, so that nobody is told that it is down.
+/// Records that this node is stopped on purpose, so that nobody is told that it is down while no VM should run on it.
 pub async fn take_leave(consensus: &Handle, me: NodeId) -> Result<(), RoundError> {
     if consensus.check_level(level::THIRD).is_err() || !consensus.read(|view| view.notify()).await?.reaches_anyone() {
         return Ok(());

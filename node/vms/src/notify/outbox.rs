@@ -109,8 +109,7 @@ impl Outbox {
 
 impl Content {
     fn add(&mut self, notice: Notice) {
-        let ways = WAYS.into_iter().filter(|way| *way == Way::Webhook || !notice.is_repeat);
-        self.letters.extend(ways.map(|way| Letter { way, at: SystemClock.now(), notice: notice.clone() }));
+        self.letters.extend(WAYS.map(|way| Letter { way, at: SystemClock.now(), notice: notice.clone() }));
     }
 }
 

@@ -135,12 +135,14 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
     );
     for (alert, is_due) in [("node_down", loss != Loss::Evacuation), ("failover", is_failover)] {
         let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
-        let count = sent.filter(|notice| notice.fields["alert"] == alert).count();
+        let count = sent
+            .filter(|notice| notice.fields["alerts"].as_array().is_some_and(|all| all.contains(&alert.into())))
+            .count();
         ensure!(count == usize::from(is_due), "{count} messages about {alert} were sent");
     }
     let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
     let headline = format!("waifud: n{} is lost. Running again: db-1 on n{}.", owner + 1, expected + 1);
-    let count = sent.filter(|notice| !notice.is_repeat && notice.subject == headline).count();
+    let count = sent.filter(|notice| notice.subject == headline).count();
     ensure!(count == usize::from(is_failover), "people were told {count} times: {headline}");
     bring_back(user, &mut guests, owner)?;
     if loss == Loss::Evacuation {

@@ -272,7 +272,7 @@ impl Run<'_> {
         let text = format!("Running again: db on n{} (lost at most", replica + 1);
         let told = |run: &Self| {
             let sent = run.user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
-            sent.filter(|notice| !notice.is_repeat && notice.subject.contains(&text)).count()
+            sent.filter(|notice| notice.subject.contains(&text)).count()
         };
         ensure!(self.watch(MINUTE, |run| told(run) > 0)?, "nobody is told that the VM runs again");
         self.heal()?;
