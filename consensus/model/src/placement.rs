@@ -140,11 +140,13 @@ pub struct Candidate {
     pub platform: Platform,
     /// How much of its capacity is allocated.
     pub reserved: Reserved,
+    /// More memory of its VMs, which only decides between the nodes that fit. So stopped VMs spread where they are not counted.
+    pub uncounted: ByteSize,
     pub labels: Labels,
     pub has_template: bool,
     /// Number of its VMs that belong to the request's group.
     pub group_count: u32,
-    /// Why it lacks the pools, devices or VLANs of the VM.
+    /// Why it lacks the pools, devices or VLANs of the VM, or an address for it.
     pub misfit: Option<String>,
 }
 
@@ -302,9 +304,13 @@ impl Score {
 
 /// Unallocated amounts are in thousandths of the largest amount that any fitting node has left.
 fn scores(request: &Request, fit: &[&Candidate]) -> Vec<Score> {
+    let after = |c: &Candidate| c.reserved.and(request.cpus, request.memory, request.disk);
+    let unallocated = |c: &Candidate| c.capacity.memory - after(c).memory;
+    // Stopped VMs may have more memory than their node. All nodes get the largest such lack added, so that they still differ.
+    let lack = fit.iter().map(|c| c.uncounted.saturating_sub(unallocated(c))).max().unwrap_or_default();
     let left = |c: &Candidate| {
-        let after = c.reserved.and(request.cpus, request.memory, request.disk);
-        let memory = (c.capacity.memory - after.memory).as_bytes();
+        let after = after(c);
+        let memory = (unallocated(c) + lack).saturating_sub(c.uncounted).as_bytes();
         (memory, u64::from(c.capacity.cpus).saturating_sub(after.cpus))
     };
     let most_memory = fit.iter().map(|c| left(c).0).max().unwrap_or(0);

@@ -105,7 +105,8 @@ impl Turn<'_> {
 /// VM's id chooses among the nodes that are as good as the `best`.
 fn any_equal(best: Decision, request: &Request, candidates: &[Candidate], vm: VmId) -> Decision {
     let merit = |c: &Candidate| {
-        (c.capacity.memory, c.capacity.cpus, c.reserved, c.has_template, c.group_count, c.has_libvirt, c.lacks_kvm)
+        let room = (c.capacity.memory, c.capacity.cpus, c.reserved, c.uncounted);
+        (room, c.has_template, c.group_count, c.has_libvirt, c.lacks_kvm)
     };
     let wanted = candidates.iter().find(|candidate| candidate.id == best.node).map(merit);
     let equal: Vec<_> =

@@ -225,7 +225,7 @@ async fn decide(
     if !plan.spec.failover.is_manual() {
         waifud_control::failover::check_fence(app, &plan.spec, FenceRights::All).await?;
     }
-    let need = Need { starts: request.start, planned, ..Need::default() };
+    let need = Need { starts: request.start, takes_address: request.address.is_none(), planned, ..Need::default() };
     let (mut candidates, nodes) = candidates::all(app, &plan.spec, need).await?;
     // A new VM has no replica.
     for node in nodes.iter().filter(|_| !plan.spec.failover.is_manual()) {

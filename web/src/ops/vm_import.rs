@@ -78,7 +78,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     }
     let request = placement::Request { arch: import.arch, pin: import.node.clone(), ..placement::Request::of(&spec) };
     let (mut candidates, nodes) =
-        candidates::all(app, &spec, Need { starts: !import.stopped, ..Need::default() }).await?;
+        candidates::all(app, &spec, Need { starts: !import.stopped, takes_address: true, ..Need::default() }).await?;
     let decision =
         place::on_answering_node(app, &spec, &mut candidates, |all| waifud_model::placement::place(&request, all))
             .await

@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::Value;
 use waifud_model::{
     command::{Actor, Command},
-    level,
+    level, network,
     node::Platform,
 };
 
@@ -41,6 +41,37 @@ async fn node_that_does_not_answer_gets_no_vm() {
     assert_eq!(created(asked, r#"{"template":"tiny"}"#).await["node"], "n2");
     let pinned = asked.post("/api/v1/vms", r#"{"template":"tiny","node":"n1"}"#).await;
     assert_eq!(pinned.problem().detail, "node n1 cannot take the VM: it is not reachable");
+}
+
+#[tokio::test]
+async fn stopped_vms_spread_where_only_running_ones_count() {
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    let set = node.call(json(Method::PATCH, "/api/v1/cluster/settings", r#"{"running_only":true}"#)).await;
+    assert!(set.status.is_success(), "{}", set.text());
+    let mut nodes = Vec::new();
+    // Twice as much memory as the nodes have.
+    for _ in 0..12 {
+        nodes.push(created(node, r#"{"template":"tiny","memory":"4G","start":false}"#).await["node"].clone());
+    }
+    assert_eq!(["n1", "n2", "n3"].map(|name| nodes.iter().filter(|node| *node == name).count()), [4; 3]);
+}
+
+#[tokio::test]
+async fn node_without_a_free_address_gets_no_vm() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    // The VMs on n2 take all addresses of n1, which so has the most room.
+    let subnet = node.consensus.read(|view| view.nodes()).await.unwrap()[0].subnet;
+    let lenient = r#"{"running_only":true,"overcommit_disk":100}"#;
+    assert!(node.call(json(Method::PATCH, "/api/v1/cluster/settings", lenient)).await.status.is_success());
+    for address in network::guest_addresses(subnet, None) {
+        let body = serde_json::json!({ "template": "tiny", "node": "n2", "memory": "64M", "start": false, "address": address });
+        created(node, &body.to_string()).await;
+    }
+    let answer = node.post("/api/v1/vms", r#"{"template":"tiny"}"#).await.json();
+    assert_eq!(answer["vm"]["node"], "n2", "{answer}");
+    assert_eq!(answer["placement"]["rejected"][0]["reason"], format!("has no address left in its subnet {subnet}"));
 }
 
 #[tokio::test]

@@ -201,6 +201,7 @@ mod tests {
             },
             platform: Default::default(),
             reserved: Default::default(),
+            uncounted: Default::default(),
             labels: Default::default(),
             has_template: false,
             group_count: 0,

@@ -36,6 +36,8 @@ pub struct Need {
     pub replaces: Option<VmId>,
     /// The chosen node is asked for its room, because it may be able to free some.
     pub asks_for_room: bool,
+    /// The VM gets an address of the chosen node's subnet.
+    pub takes_address: bool,
     pub planned: Planned,
     /// How many VMs of its group each node has, if the caller has read all VMs already.
     pub members: Option<BTreeMap<NodeId, u32>>,
@@ -48,6 +50,7 @@ impl Need {
             is_for_running: vm.desired != Desired::Stopped,
             replaces: Some(vm.id),
             asks_for_room: false,
+            takes_address: false,
             planned: planned.clone(),
             members: None,
         }
@@ -122,6 +125,7 @@ fn read(
             capacity: node.capacity.clone(),
             platform: node.platform.clone().unwrap_or_default(),
             reserved: reserved.get(&node.id).copied().unwrap_or_default(),
+            uncounted: ByteSize::ZERO,
             labels: node.labels.clone(),
             has_template: images
                 .zip(version.as_ref())
@@ -139,11 +143,15 @@ fn read(
         ignore_small_image(&mut candidates, version);
     }
     count_at_level(&mut candidates, control.consensus.applied().borrow().level, need.starts);
-    if !need.starts && !need.is_for_running {
-        // A stopped VM need only fit alone. The memory of the others still decides between the nodes.
-        for Candidate { capacity, reserved, .. } in candidates.iter_mut().filter(|candidate| candidate.running_only) {
+    if !need.starts && !need.is_for_running && candidates.iter().any(|candidate| candidate.running_only) {
+        // A stopped VM need only fit alone. The memory of the others, running or not, still decides between the nodes.
+        let idle = view.idle_memory()?;
+        for Candidate { id, capacity, reserved, uncounted, .. } in candidates.iter_mut().filter(|one| one.running_only)
+        {
+            let all = reserved.memory + idle.get(id).copied().unwrap_or_default();
             reserved.memory =
                 reserved.memory.min(capacity.memory.saturating_sub(spec.memory_promised()).max(QEMU_MEMORY));
+            *uncounted = need.planned.with_idle(*id, all).saturating_sub(reserved.memory);
         }
     }
     Ok((candidates, nodes))
@@ -185,7 +193,9 @@ fn misfit(
     // A pool that has never worked is missing in the node's record.
     let unrecorded = unhealthy_pool(readings, pools().filter(|pool| !node.pools.contains_key(*pool)));
     let unhealthy = unhealthy_pool(readings, pools().filter(|pool| !may_be_full(pool)));
-    Ok(unrecorded.or(of_pools).or(of_host.map(|lacking| lacking.why)).or(unhealthy))
+    let lacks_address = need.takes_address && !view.has_free_addresses(node, need.planned.new_vms(node.id) + 1)?;
+    let of_subnet = lacks_address.then(|| format!("has no address left in its subnet {}", node.subnet));
+    Ok(unrecorded.or(of_pools).or(of_host.map(|lacking| lacking.why)).or(unhealthy).or(of_subnet))
 }
 
 /// Why one of these pools takes no new disks, as the continuation of a sentence that begins with the node's name.
@@ -304,6 +314,7 @@ mod tests {
             },
             platform: Platform::default(),
             reserved: Reserved { cpus: 4, disk: ByteSize::gib(10), ..Reserved::default() },
+            uncounted: Default::default(),
             labels: Default::default(),
             has_template,
             group_count: 0,

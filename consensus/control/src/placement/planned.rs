@@ -24,6 +24,8 @@ struct Load {
     memory: i64,
     /// The part of it that is for stopped VMs.
     idle: i64,
+    /// Each takes an address.
+    new_vms: u16,
     /// The space that is allocated, and that which is written.
     pools: BTreeMap<PoolName, (i64, ByteSize)>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -52,6 +54,8 @@ impl Planned {
     pub fn create(&mut self, node: NodeId, spec: &VmSpec, starts: bool) {
         self.allocate(node, spec, starts, 1);
         self.host(node, spec, starts, 1);
+        let load = self.0.entry(node).or_default();
+        load.new_vms = load.new_vms.saturating_add(1);
     }
 
     /// The VM has `spec` on its new node.
@@ -94,6 +98,15 @@ impl Planned {
 
     pub fn written(&self, node: NodeId) -> BTreeMap<PoolName, ByteSize> {
         self.0.get(&node).iter().flat_map(|load| &load.pools).map(|(pool, (_, bytes))| (pool.clone(), *bytes)).collect()
+    }
+
+    pub(crate) fn new_vms(&self, node: NodeId) -> usize {
+        self.0.get(&node).map_or(0, |load| load.new_vms.into())
+    }
+
+    /// Adds the memory of the stopped VMs that a node gains or loses.
+    pub(crate) fn with_idle(&self, node: NodeId, memory: ByteSize) -> ByteSize {
+        changed(memory, self.0.get(&node).map_or(0, |load| load.idle))
     }
 
     /// Gives a candidate for this VM what it would have by then.

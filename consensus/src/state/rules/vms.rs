@@ -6,7 +6,7 @@ use super::{
     ahead::{unless_ahead, unless_elsewhere},
     bad, expiry, forwards, imports, next, specification, start_order,
 };
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::net::Ipv4Addr;
 use waifud_model::{
     change::{self, Patch, VmChange},
     command::CreateVm,
@@ -17,7 +17,7 @@ use waifud_model::{
     network,
     node::Node,
     reject::Reject,
-    storage::{Ahead, DiskSet, Identity},
+    storage::{DiskSet, Identity},
     time::Timestamp,
     vm::{ImageRef, Mac, Phase, Vm},
 };
@@ -95,12 +95,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
 pub(super) fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
     let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
     let unusable = |ip| network::unusable(cluster.cidr, cluster.subnet_prefix, ip);
-    let withheld: BTreeSet<_> = view
-        .all_ahead()?
-        .iter()
-        .filter(|ahead| ahead.vm.id != create.id)
-        .flat_map(|Ahead { vm, .. }| [vm.ip, vm.mac.last_octets()])
-        .collect();
+    let withheld = view.withheld_addresses(Some(create.id))?;
     if let Some(ip) = create.address {
         let why = if let Some(holder) = view.vm_by_ip(ip)? {
             Some(format!("belongs to VM {}", holder.name))

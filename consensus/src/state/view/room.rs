@@ -4,8 +4,18 @@ use super::{
     super::rows::{named, node, vm},
     ReadError, View,
 };
-use std::collections::BTreeMap;
-use waifud_model::{cluster_settings::ClusterSettings, ids::NodeId, placement::Reserved, size::ByteSize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
+use waifud_model::{
+    cluster_settings::ClusterSettings,
+    ids::{NodeId, VmId},
+    network,
+    node::Node,
+    placement::Reserved,
+    size::ByteSize,
+};
 
 impl View<'_> {
     pub fn settings(&self) -> Result<ClusterSettings, ReadError> {
@@ -40,8 +50,27 @@ impl View<'_> {
         Ok(self.many(&sql, [], node::read_reserved)?.into_iter().map(counted).collect())
     }
 
+    /// Whether so many new VMs can get an address of a node's subnet.
+    pub fn has_free_addresses(&self, node: &Node, mut count: usize) -> Result<bool, ReadError> {
+        let withheld = self.withheld_addresses(None)?;
+        let mut addresses = network::guest_addresses(node.subnet, self.last_guest_ip(node.id)?);
+        while count > 0 {
+            let Some(ip) = addresses.next() else { return Ok(false) };
+            if !withheld.contains(&ip) && !self.has_guest_ip(ip)? {
+                count -= 1;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The addresses of the VMs that an older state lacks.
+    pub(in crate::state) fn withheld_addresses(&self, except: Option<VmId>) -> Result<BTreeSet<Ipv4Addr>, ReadError> {
+        let vms = self.all_ahead()?.into_iter().map(|ahead| ahead.vm).filter(|vm| Some(vm.id) != except);
+        Ok(vms.flat_map(|vm| [vm.ip, vm.mac.last_octets()]).collect())
+    }
+
     /// The memory that each node holds for stopped VMs: its own, their replicas, and those that move to it.
-    fn idle_memory(&self) -> Result<BTreeMap<NodeId, ByteSize>, ReadError> {
+    pub fn idle_memory(&self) -> Result<BTreeMap<NodeId, ByteSize>, ReadError> {
         let sql = format!("SELECT {} FROM vms WHERE desired = 'stopped'", vm::BRIEF_COLUMNS);
         let mut idle = BTreeMap::<_, ByteSize>::new();
         for vm in self.many(&sql, [], vm::read_brief)?.into_iter().map(|brief| brief.vm) {

@@ -278,6 +278,7 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
         capacity: node.capacity.clone(),
         platform: Default::default(),
         reserved: reserved.get(&node.id).copied().unwrap_or_default(),
+        uncounted: Default::default(),
         labels: node.labels.clone(),
         has_template: node.id == version.origin,
         group_count: 0,

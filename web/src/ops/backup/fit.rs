@@ -118,6 +118,8 @@ pub(super) async fn choose(
 async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeName>) -> Result<Decision, Failure> {
     let need =
         Need { starts: wishes.starts, replaces: wishes.replaces, planned: wishes.planned.clone(), ..Need::default() };
+    // A named node is tried in any case: the VM may get its former address.
+    let need = Need { takes_address: wishes.replaces.is_none() && wishes.node.is_none(), ..need };
     let (mut candidates, _) = candidates::all(app, spec, need).await?;
     let mut bridges = spec.hardware.bridges.clone();
     // On its own node, an imported VM may stay on bridges that the node does not offer.
