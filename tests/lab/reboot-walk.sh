@@ -57,6 +57,7 @@ on n1 'apt-get install nut-server > /dev/null 2>&1; systemctl stop nut.target; c
 	printf "[monitor]\npassword = walk\nupsmon primary\n" > upsd.users
 	echo "MONITOR ups@localhost 1 monitor walk primary" > upsmon.conf'
 block "Shutting down" 2 >> "$work/n1/etc/nut/upsmon.conf"
+block "Shutting down" 3 > "$work/n1/etc/nut/cluster-shutdown"
 on n1 'upsdrvctl start; systemctl restart nut-server nut-monitor; echo "ups.status: OB LB" > /etc/nut/ups.dev'
 for node in "${nodes[@]}"; do goes_off "$node" 0; done
 echo MODE=none > "$work/n1/etc/nut/nut.conf"

@@ -3,7 +3,7 @@
 use crate::{
     complete, confirm,
     context::Context,
-    exit::Failure,
+    exit::{self, Failure},
     time::{parse_span, short_span},
     views::power::Step,
     wait,
@@ -24,6 +24,8 @@ use waifud_model::{
 };
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long a host may take to go off after the deadline of a shutdown.
+const GOES_OFF_WITHIN: Duration = Duration::from_secs(30);
 /// What a host has behind it when it enters a phase.
 const REACHED: [(TurnPhase, &str); 3] =
     [(TurnPhase::Rebooting, "is going down"), (TurnPhase::Refilling, "is back"), (TurnPhase::Done, "is done")];
@@ -55,11 +57,14 @@ pub(crate) struct ShutdownArgs {
     /// Force the remaining guests off in time for the hosts to begin powering off by then
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
     within: Duration,
+    /// Wait for the answering host to go off. Exits with 7 if the shutdown is cancelled, and with 6 if it is still on after the time
+    #[arg(long, conflicts_with = "dry_run")]
+    until_off: bool,
     /// Only show which hosts would go off
     #[arg(long)]
     dry_run: bool,
     /// Let the hosts that are still on start their guests again
-    #[arg(long, conflicts_with_all = ["within", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["within", "until_off", "dry_run"])]
     cancel: bool,
 }
 
@@ -194,7 +199,7 @@ async fn follow(context: &Context, begun: Reboot) -> Result<(), Failure> {
 
 pub(super) async fn shut_down(
     context: &Context,
-    ShutdownArgs { within, dry_run, cancel }: ShutdownArgs,
+    ShutdownArgs { within, until_off, dry_run, cancel }: ShutdownArgs,
 ) -> Result<(), Failure> {
     if cancel {
         let Shutdown { nodes, left_out } = context.value(wait::accepted(context.client.cancel_shutdown()).await?);
@@ -224,7 +229,45 @@ pub(super) async fn shut_down(
         confirm::agree(context, &format!("Stop all guests, and power off {nodes}?")).await?;
     }
     query.dry_run = false;
-    let nodes = show(&context.value(wait::accepted(context.client.shut_down_cluster(&query)).await?))?;
-    context.progress.done(&format!("shutting down: {nodes}"), &format!("within {}", short_span(within)));
-    Ok(())
+    // Afterwards, this host may be off too soon to answer.
+    let here = context.value(context.client.cluster().await?).answered_by;
+    let begun = match wait::accepted(context.client.shut_down_cluster(&query)).await {
+        // A script must not take a refusal for a cancellation.
+        Err(refusal) if until_off && refusal.exit() == Exit::Conflict => {
+            exit::report(&refusal, context.terminal);
+            return Err(Failure::Reported(Exit::Failed));
+        }
+        answer => context.value(answer?),
+    };
+    context.progress.done(&format!("shutting down: {}", show(&begun)?), &format!("within {}", short_span(within)));
+    if !begun.nodes.contains(&here) {
+        if until_off {
+            // The caller will power this host off, and then its UPS cuts the power of the others.
+            tokio::time::sleep(within).await;
+        }
+        return Err(Failure::ended(Exit::Partly, format!("{here} stays on"), "see its [node] poweroff_command"));
+    }
+    if until_off { Err(still_on(context, &here, within).await) } else { Ok(()) }
+}
+
+/// Returns only if the host does not go off, which would end this program.
+async fn still_on(context: &Context, here: &NodeName, within: Duration) -> Failure {
+    let ended = async {
+        loop {
+            // Its daemon ends before the host does, or may restart.
+            if let Ok(Answer { value: status, .. }) = context.client.cluster().await
+                && status.answered_by == *here
+                && !status.advice.iter().any(|advice| advice.code == "shutting_down")
+            {
+                return match status.advice.into_iter().find(|advice| advice.code == "shutdown_failed") {
+                    Some(failed) => (Exit::Failed, failed.message),
+                    None => (Exit::Conflict, "the shutdown was cancelled".to_owned()),
+                };
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let ended = tokio::time::timeout(context.timeout.unwrap_or(within + GOES_OFF_WITHIN), ended).await;
+    let (exit, message) = ended.unwrap_or_else(|_| (Exit::TimedOut, format!("{here} is still on")));
+    Failure::ended(exit, message, "waifuctl cluster status")
 }

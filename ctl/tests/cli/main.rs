@@ -12,6 +12,7 @@ mod live;
 mod net;
 mod output;
 mod panel;
+mod power;
 mod run;
 mod schema;
 mod scripts;

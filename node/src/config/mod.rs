@@ -80,6 +80,8 @@ pub struct NodeConfig {
     /// The program and its arguments. Empty if the cluster may not reboot this host.
     pub reboot_command: Vec<String>,
     pub poweroff_command: Vec<String>,
+    /// For a host that is still on at the deadline of a shutdown.
+    pub force_poweroff_command: Vec<String>,
     pub accel: Accel,
 }
 
@@ -98,6 +100,16 @@ impl Default for NodeConfig {
             evacuate_at_shutdown: Duration::ZERO,
             reboot_command: ["systemctl", "reboot"].map(String::from).into(),
             poweroff_command: ["systemctl", "poweroff"].map(String::from).into(),
+            // This does not ask logind, whose inhibitors refuse even root since systemd 257. Services still stop in order.
+            force_poweroff_command: [
+                "systemctl",
+                "start",
+                "--no-block",
+                "--job-mode=replace-irreversibly",
+                "poweroff.target",
+            ]
+            .map(String::from)
+            .into(),
             accel: Accel::Auto,
         }
     }

@@ -12,6 +12,7 @@ pub(crate) struct Commands {
     boot: String,
     reboot: Vec<String>,
     power_off: Vec<String>,
+    force_off: Vec<String>,
 }
 
 impl Commands {
@@ -20,14 +21,18 @@ impl Commands {
             boot: boot().unwrap_or_default(),
             reboot: config.reboot_command.clone(),
             power_off: config.poweroff_command.clone(),
+            force_off: config.force_poweroff_command.clone(),
         }
     }
 
     /// Without an id of the boot, a request would hold for all boots.
     fn of(&self, switch: Switch) -> Option<(&String, &[String])> {
-        if switch == Switch::Reboot { &self.reboot } else { &self.power_off }
-            .split_first()
-            .filter(|_| !self.boot.is_empty())
+        let command = match switch {
+            Switch::Reboot => &self.reboot,
+            Switch::PowerOff => &self.power_off,
+            Switch::ForceOff => &self.force_off,
+        };
+        command.split_first().filter(|_| !self.boot.is_empty())
     }
 }
 

@@ -17,7 +17,9 @@ const ASKED: &str = "/run/waifud/asked";
 const WRITTEN_MIB: u64 = 64;
 
 async fn two_hosts_and_a_witness() -> Result<Cluster> {
-    let commands = format!("reboot_command = ['touch', '{ASKED}']\npoweroff_command = ['touch', '{ASKED}']\n");
+    let commands = format!(
+        "reboot_command = ['touch', '{ASKED}']\npoweroff_command = ['touch', '{ASKED}']\nforce_poweroff_command = []\n"
+    );
     let mut cluster = Cluster::start_on(Lab::new(3)?, 2, &format!("{commands}{WITH_GUESTS}")).await?;
     cluster.join_as_witness(3, 1)?;
     cluster.daemon(3).kill9()?;

@@ -70,13 +70,14 @@ pub(crate) async fn advice(app: &App) -> Result<Vec<Advice>, Failure> {
     }
     let name = &app.name;
     found.extend(app.power.shutdown().borrow().as_ref().and_then(|shutdown| match &shutdown.failure {
-        Some(why) => Some((
+        Some(why) if shutdown.is_over => Some((
             "shutdown_failed",
             format!("{name} has not powered off, and starts its guests again: {why}"),
             "remove the cause, and repeat waifuctl cluster shutdown".to_owned(),
         )),
-        None => (!shutdown.is_over).then(|| {
-            let message = format!("the cluster is shutting down: {name} stops its guests, and powers off");
+        failure => (!shutdown.is_over).then(|| {
+            let mut message = format!("the cluster is shutting down: {name} stops its guests, and powers off");
+            message.extend(failure.as_ref().map(|why| format!("; it keeps trying, because {why}")));
             ("shutting_down", message, "to keep the hosts on: waifuctl cluster shutdown --cancel".to_owned())
         }),
     }));

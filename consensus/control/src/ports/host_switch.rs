@@ -7,6 +7,8 @@ use waifud_macros::async_trait;
 pub enum Switch {
     Reboot,
     PowerOff,
+    /// The same in a way that the host's other programs cannot refuse.
+    ForceOff,
 }
 
 #[async_trait]

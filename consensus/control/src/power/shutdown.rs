@@ -2,7 +2,10 @@
 //!
 //! The VMs' records do not change. Reconcile takes those in the note for stopped, and starts them again when the shutdown is over.
 //! The hosts wait for each other's guests, because those may need their Ceph or their DNS.
+//!
+//! A battery may be running out. So the host's command is repeated while it fails, and a host that is on at the deadline is forced off.
 
+use super::Power;
 use crate::{
     Control,
     error::ControlError,
@@ -13,7 +16,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use waifud_model::{
     ids::{NodeId, VmId},
     observed::VmState,
@@ -25,6 +28,10 @@ use waifud_tasks::Next;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The part of the time that is left for forcing the last guests off.
 const MARGIN: Duration = Duration::from_secs(5);
+/// The pause between two tries to power off.
+const TRY_AGAIN: Duration = Duration::from_secs(2);
+/// How long a command may take at least before the next one is run beside it.
+const COMMAND_WITHIN: Duration = Duration::from_secs(10);
 /// The guests of a node that is silent for so long are not waited for.
 const GONE_AFTER: Duration = Duration::from_secs(15);
 /// How long a host may take to go off before its guests start again, and how long the others wait for it after their boot.
@@ -43,13 +50,13 @@ pub struct Shutdown {
     pub stopping: BTreeMap<VmId, u32>,
     /// The host has booted again, or stays on.
     pub is_over: bool,
-    /// Why it stays on, unless a user wanted that.
+    /// Why it is still on, unless a user wanted that.
     pub failure: Option<String>,
 }
 
 impl Shutdown {
     pub(super) fn in_boot(self, boot: &str) -> Self {
-        Self { is_over: self.is_over || self.boot != boot, ..self }
+        if self.boot == boot { self } else { Self { is_over: true, failure: None, ..self } }
     }
 }
 
@@ -120,9 +127,42 @@ fn is_on(vm: &Vm, observed: &Observed, now: Timestamp) -> bool {
 
 #[derive(Debug, Default)]
 struct Driver {
-    /// The shutdown for which this run of the daemon has given the command, and when.
-    switched: Option<(Timestamp, Instant)>,
+    tries: Option<Tries>,
     over_since: Option<Instant>,
+}
+
+/// What this run of the daemon has done to power off.
+#[derive(Debug)]
+struct Tries {
+    /// The shutdown that they are for.
+    at: Timestamp,
+    next: Instant,
+    /// The last command that has succeeded.
+    accepted: Option<Switch>,
+}
+
+impl Tries {
+    /// Runs the commands that are due, `left` before the deadline. The error is text for people.
+    async fn make(&mut self, power: &Power, left: Duration) -> Result<(), String> {
+        let run = async |switch| {
+            let ended = timeout(left.max(COMMAND_WITHIN), power.host.switch(switch)).await;
+            ended.unwrap_or_else(|_| Err("its command does not end".to_owned())).map(|()| switch)
+        };
+        let deadline = Instant::now() + left;
+        let mut result = match self.accepted {
+            Some(switch) => Ok(switch),
+            None => run(Switch::PowerOff).await,
+        };
+        // A command that has just succeeded gets a moment to take effect.
+        let is_stuck = result.is_err() || self.accepted == Some(Switch::PowerOff);
+        if is_stuck && Instant::now() >= deadline && power.host.allows(Switch::ForceOff) && power.is_shutting_down() {
+            tracing::warn!("forcing this host off, because it is still on at the deadline");
+            result = run(Switch::ForceOff).await;
+        }
+        self.next = Instant::now() + if result.is_ok() { COMMAND_WITHIN } else { TRY_AGAIN };
+        self.accepted = Some(result?);
+        Ok(())
+    }
 }
 
 pub(super) async fn maintain(control: Control) {
@@ -148,15 +188,25 @@ impl Driver {
         }
         self.over_since = None;
         let passed = control.clock.now().since(note.at);
-        let switched = self.switched.filter(|(at, _)| *at == note.at).map(|(_, when)| when.elapsed());
+        self.tries.take_if(|tries| tries.at != note.at);
         if control.consensus.history() != note.history {
             end(control, Some("the cluster was recovered or restored".to_owned())).await;
-        } else if switched.unwrap_or(passed.saturating_sub(note.within)) >= PATIENCE {
-            end(control, Some(format!("it has not gone off within {} min", PATIENCE.as_secs() / 60))).await;
-        } else if switched.is_none() && (stop_guests(control, &note, passed).await? || passed >= note.within) {
-            self.switched = Some((note.at, Instant::now()));
-            if let Err(why) = power.host.switch(Switch::PowerOff).await {
-                end(control, Some(why)).await;
+        } else if passed >= note.within + PATIENCE {
+            let silent = format!("it has not gone off within {} min", PATIENCE.as_secs() / 60);
+            end(control, Some(note.failure.unwrap_or(silent))).await;
+        } else if self.tries.is_some() || stop_guests(control, &note, passed).await? || passed >= note.within {
+            let tries = self.tries.get_or_insert(Tries { at: note.at, next: Instant::now(), accepted: None });
+            if Instant::now() >= tries.next {
+                let failure = tries.make(power, note.within.saturating_sub(passed)).await.err();
+                if let Some(why) = failure.as_ref().filter(|_| failure != note.failure) {
+                    tracing::warn!(why, "could not power this host off; trying again");
+                }
+                let change = |note: &mut Option<Shutdown>| {
+                    if let Some(note) = note.as_mut().filter(|note| !note.is_over) {
+                        note.failure = failure;
+                    }
+                };
+                power.change(change).await;
             }
         }
         Ok(Next::Interval)
@@ -185,4 +235,65 @@ async fn stop_guests(control: &Control, note: &Shutdown, passed: Duration) -> Re
     };
     control.power.change(change).await;
     Ok(control.power.is_shutting_down() && !vms.iter().any(|vm| is_on(vm, &observed, now)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Switch::*, *};
+    use crate::ports::HostSwitch;
+    use std::sync::{Arc, Mutex};
+    use waifud_common::mutex::lock;
+
+    /// Notes the commands. The usual one has this result, or hangs.
+    #[derive(Debug)]
+    struct Host(Option<Result<(), String>>, Mutex<Vec<Switch>>);
+
+    #[waifud_macros::async_trait]
+    impl HostSwitch for Host {
+        fn boot(&self) -> String {
+            String::new()
+        }
+
+        fn allows(&self, _: Switch) -> bool {
+            true
+        }
+
+        async fn needs_reboot(&self) -> Option<String> {
+            None
+        }
+
+        async fn switch(&self, switch: Switch) -> Result<(), String> {
+            lock(&self.1).push(switch);
+            match &self.0 {
+                _ if switch == ForceOff => Ok(()),
+                Some(result) => result.clone(),
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    /// The commands of tries that are made so many seconds before the deadline.
+    async fn commands(result: Option<Result<(), String>>, is_cancelled: bool, seconds: &[u64]) -> Vec<Switch> {
+        let host = Arc::new(Host(result, Mutex::default()));
+        let power = Power::open(host.clone(), "/nonexistent".into());
+        let (at, within, nodes, stopping) = Default::default();
+        let boot = String::new();
+        let note = Shutdown { boot, history: None, at, within, nodes, stopping, is_over: is_cancelled, failure: None };
+        power.shutdown.send_replace(Some(note));
+        let mut tries = Tries { at, next: Instant::now(), accepted: None };
+        for left in seconds {
+            let _ = tries.make(&power, Duration::from_secs(*left)).await;
+        }
+        lock(&host.1).clone()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn host_is_asked_until_the_deadline_and_then_forced() {
+        let refuses = || Some(Err("inhibited".to_owned()));
+        assert_eq!(commands(refuses(), false, &[9, 5, 0, 0]).await, [PowerOff, PowerOff, PowerOff, ForceOff]);
+        assert_eq!(commands(Some(Ok(())), false, &[9, 5]).await, [PowerOff]);
+        assert_eq!(commands(Some(Ok(())), false, &[9, 0, 0]).await, [PowerOff, ForceOff]);
+        assert_eq!(commands(None, false, &[60]).await, [PowerOff, ForceOff]);
+        assert_eq!(commands(None, true, &[60]).await, [PowerOff]);
+    }
 }

@@ -11,7 +11,14 @@ use super::{
 use crate::sim::lock;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value::Null, json};
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use waifud_api::{power::Reboot, vm::Vm};
 use waifud_control::ports::{HostSwitch, Switch};
 use waifud_macros::async_trait;
@@ -27,23 +34,27 @@ use waifud_model::{
 
 /// The number of a host's boot, and what its daemon has asked of this one.
 #[derive(Debug, Default)]
-pub(super) struct Button(Mutex<(u32, Option<Switch>)>);
+pub(super) struct Button {
+    state: Mutex<(u32, Option<Switch>)>,
+    /// A program of the host refuses a shutdown, unless that is forced.
+    is_inhibited: AtomicBool,
+}
 
 impl Button {
     pub(super) fn next_boot(&self) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         *state = (state.0 + 1, None);
     }
 
     fn asked(&self) -> Option<Switch> {
-        lock(&self.0).1
+        lock(&self.state).1
     }
 }
 
 #[async_trait]
 impl HostSwitch for Button {
     fn boot(&self) -> String {
-        lock(&self.0).0.to_string()
+        lock(&self.state).0.to_string()
     }
 
     fn allows(&self, _: Switch) -> bool {
@@ -55,7 +66,10 @@ impl HostSwitch for Button {
     }
 
     async fn switch(&self, switch: Switch) -> Result<(), String> {
-        lock(&self.0).1 = Some(switch);
+        if switch == Switch::PowerOff && self.is_inhibited.load(Relaxed) {
+            return Err("it is inhibited".to_owned());
+        }
+        lock(&self.state).1 = Some(switch);
         Ok(())
     }
 }
@@ -86,7 +100,7 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
     let before = places(user)?;
     shut_down(user, [ids[0], ids[1]])?;
     ensure!(places(user)? == before, "the shutdown has changed the place or the power of a VM");
-    Ok(())
+    lose_a_cordoned_node(user)
 }
 
 /// Waits until the VMs are as they should be.
@@ -168,6 +182,7 @@ fn shut_down(user: &mut User, [first, later]: [VmId; 2]) -> Result<()> {
             .iter()
             .for_each(|host| host.hypervisor.active().into_iter().for_each(|vm| host.hypervisor.ignore_shutdown(vm)));
     }
+    user.cluster.hosts[user.rng.within(0..3) as usize].button.is_inhibited.store(true, Relaxed);
     let begun = user.cluster.uptime;
     let answer = user.command("POST cluster/shutdown?within=30", &Null, Repeat)?.context("the shutdown is refused")?;
     ensure!(answer["left_out"] == json!([]), "the shutdown leaves nodes out: {answer}");
@@ -177,7 +192,7 @@ fn shut_down(user: &mut User, [first, later]: [VmId; 2]) -> Result<()> {
         ensure!(!is_ordered || is_on(user, first) || !is_on(user, later), "the guests stop in the wrong order");
         ensure!(user.cluster.uptime - begun < Duration::from_secs(35), "the shutdown takes too long");
         for at in user.cluster.running() {
-            if user.cluster.hosts[at].button.asked() == Some(Switch::PowerOff) {
+            if user.cluster.hosts[at].button.asked().is_some_and(|asked| asked != Switch::Reboot) {
                 ensure!(user.ledger.live().iter().all(|vm| !is_on(user, *vm)), "n{} goes off before a guest", at + 1);
                 go_down(user, at);
             }
@@ -191,5 +206,31 @@ fn shut_down(user: &mut User, [first, later]: [VmId; 2]) -> Result<()> {
             boot(user, at)?;
         }
     }
+    user.cluster.hosts.iter().for_each(|host| host.hypervisor.heed_shutdowns());
     user.end_faults()
+}
+
+/// A cordon does not hide the loss of a node on which a VM should run.
+fn lose_a_cordoned_node(user: &mut User) -> Result<()> {
+    let Some(at) = user.cluster.hosts.iter().position(|host| !host.hypervisor.active().is_empty()) else {
+        return Ok(());
+    };
+    user.cluster.tally.steps += 1;
+    let subject = format!("waifud: node n{} does not answer", at + 1);
+    let told = |user: &User| {
+        let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
+        sent.filter(|notice| notice.subject == subject).count()
+    };
+    // Until the alert of an earlier loss is over.
+    if told(user) > 0 {
+        user.cluster.run_for(Duration::from_mins(6));
+    }
+    let before = told(user);
+    user.insist(&format!("POST nodes/n{}/cordon", at + 1), &Null)?;
+    user.cluster.daemons[at] = None;
+    user.cluster.run_for(Duration::from_mins(3));
+    ensure!(told(user) == before + 1, "{} messages tell of a cordoned node's loss", told(user) - before);
+    boot(user, at)?;
+    user.end_faults()?;
+    user.insist(&format!("POST nodes/n{}/uncordon", at + 1), &Null).map(drop)
 }
