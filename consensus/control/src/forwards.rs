@@ -76,8 +76,8 @@ impl Forwards {
 
     /// The holder of each floating address that a live host can hold.
     ///
-    /// The address follows the oldest of its VMs that is up. Without one, it is on the host that has been alive longest, so
-    /// that a host which returns does not take it back.
+    /// An address stays with its holder, because its connections break elsewhere. It only follows a VM that has it alone. One
+    /// without a holder goes to the oldest of its VMs that is up, or else to the host that has been alive longest.
     pub fn holders(&self, observed: &Observed) -> BTreeMap<Ipv4Addr, Holder> {
         let mut by_address = BTreeMap::<_, Vec<_>>::new();
         for forwarded in &self.all {
@@ -85,10 +85,11 @@ impl Forwards {
         }
         // Nodes that a takeover has left out have another state, and would hold addresses twice.
         let newest = observed.newest_history().map(takeovers);
+        let is_current = |seen: &NodeSeen| seen.history.is_none_or(|history| Some(takeovers(history)) >= newest);
         let holder = |(at, forwards): (Ipv4Addr, Vec<&Forwarded>)| {
             let able = self.networks(observed).filter(|(_, _, own)| forwards.iter().all(|one| one.suits(own)));
             let mut able: Vec<_> = able.filter_map(|(id, ..)| Some((id, observed.alive(id)?))).collect();
-            able.retain(|(_, seen)| seen.history.is_none_or(|history| Some(takeovers(history)) >= newest));
+            able.retain(|(_, seen)| is_current(seen));
             // Another host may have taken over a guest that is cut off.
             let vms = forwards.iter().flat_map(|forwarded| &forwarded.vms);
             able.retain(|(id, seen)| {
@@ -99,17 +100,36 @@ impl Forwards {
             if able.iter().any(|(_, seen)| seen.halted.is_none()) {
                 able.retain(|(_, seen)| seen.halted.is_none());
             }
-            let up = vms.filter(|vm| able.iter().any(|(id, seen)| *id == vm.node && is_up(vm, seen)));
-            let follows = up.min_by_key(|vm| (vm.created_at, vm.id)).cloned();
-            let oldest = able.iter().min_by_key(|(id, seen)| (seen.since, *id))?.0;
-            let is_silent = |vm: &Arc<Vm>| {
-                let can_hold = |own: &HostNetworks| own.can_hold(at);
-                let owner = observed.seen(vm.node).filter(|owner| !owner.alive && is_up(vm, owner));
-                owner.and_then(|owner| owner.networks.as_ref()).is_some_and(can_hold)
+            // Of two holders, the one that has just returned gives way.
+            able.sort_by_key(|(id, seen)| (seen.since, *id));
+            let is_live = |vm: &&Arc<Vm>| observed.alive(vm.node).is_some_and(|seen| is_up(vm, seen));
+            let mut up: Vec<_> = vms.clone().filter(is_live).collect();
+            up.sort_by_key(|vm| (vm.created_at, vm.id));
+            up.dedup_by_key(|vm| vm.id);
+            let leading = up.iter().map(|vm| vm.node).find(|node| able.iter().any(|(id, _)| id == node));
+            // A host of 0.4 always takes the address of the oldest VM, so the others must choose alike.
+            let all_report = able.iter().all(|(_, seen)| seen.floating.is_some());
+            let present = able.iter().find_map(|(id, seen)| Some((*id, *seen.floating.as_ref()?.get(&at)?)));
+            let has_ports = forwards.iter().all(|one| one.forward.ports.is_some());
+            let was_shared = has_ports && present.is_some_and(|(_, was_shared)| was_shared);
+            let node = match present {
+                Some((node, _)) if all_report && (up.len() > 1 || was_shared || leading.is_none()) => node,
+                _ => leading.unwrap_or(able.first()?.0),
             };
-            let is_served = forwards.iter().any(|one| !one.on_live_nodes(observed, is_up).is_empty());
-            let can_wait = !is_served && forwards.iter().flat_map(|one| &one.vms).any(is_silent);
-            Some((at, Holder { node: follows.as_ref().map_or(oldest, |vm| vm.node), follows, can_wait }))
+            let may_serve = |vm: &&Arc<Vm>| {
+                observed.seen(vm.node).filter(|seen| is_current(seen) && is_up(vm, seen)).is_some_and(|seen| {
+                    // A daemon that starts is heard before it has reported its networks.
+                    let Some(own) = &seen.networks else { return true };
+                    !seen.alive && own.can_hold(at) && (seen.floating.is_none() || seen.holds(at))
+                })
+            };
+            let holder = Holder {
+                node,
+                follows: up.iter().find(|vm| vm.node == node).map(|vm| Arc::clone(vm)),
+                is_shared: up.len() > 1 || (was_shared && up.iter().any(|vm| vm.node != node)),
+                left_with: vms.filter(may_serve).map(|vm| vm.node).collect(),
+            };
+            Some((at, holder))
         };
         by_address.into_iter().filter_map(holder).collect()
     }
@@ -125,10 +145,12 @@ impl Forwards {
 #[derive(Debug, Clone)]
 pub struct Holder {
     pub node: NodeId,
-    /// The VM because of which it is there.
+    /// The oldest of its VMs that is up on that host.
     pub follows: Option<Arc<Vm>>,
-    /// Its only VMs are on a silent host. If that just restarts waifud, it still serves them, and no other host may reach them.
-    pub can_wait: bool,
+    /// Several of its VMs are up; or the last of them is on another host, and may have connections from that time.
+    pub is_shared: bool,
+    /// The silent hosts that had it, and one of its VMs. Their kernels may still serve it, so it stays while one answers for it.
+    pub left_with: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

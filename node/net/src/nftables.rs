@@ -34,6 +34,8 @@ pub(super) enum Family {
     Inet = 1,
     /// IPv4 only, as the tables of iptables.
     Ipv4 = 2,
+    /// The host's own ARP.
+    Arp = 3,
     /// Packets that pass a bridge.
     Bridge = 7,
 }

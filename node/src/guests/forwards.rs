@@ -5,18 +5,21 @@
 
 mod answers;
 mod doctor;
+mod probes;
 
 pub(crate) use answers::ANSWERS;
 pub(crate) use doctor::obstacle;
 
-use crate::config::Config;
+use crate::{config::Config, host::systemd};
+use probes::Probes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
+use tokio_util::sync::CancellationToken;
 use waifud_consensus::Handle;
 use waifud_control::{
     forwards::{Check, Forwarded, Forwards, Holder},
@@ -29,6 +32,10 @@ use waifud_tasks::{Next, Periodic, RoundError};
 
 /// The gossip key for this host's [`HostNetworks`](waifud_model::forward::HostNetworks), as JSON.
 pub(crate) const NETWORKS: &str = "node/networks";
+/// The gossip key for the [floating addresses](waifud_control::ports::NodeSeen::floating) that it holds, as JSON.
+pub(crate) const FLOATING: &str = "node/floating";
+/// So many fit into one value. Further ones do not stay with their holder.
+const FLOATING_MAX: usize = 300;
 
 /// How often to look at the host while there are forwards, and while there are none.
 const BUSY: Duration = Duration::from_secs(2);
@@ -37,11 +44,13 @@ const IDLE: Duration = Duration::from_secs(30);
 const PACE: Duration = Duration::from_millis(100);
 /// After its start, a node waits at most this long to hear the others. Otherwise it would take all addresses.
 const HEARING: Duration = Duration::from_secs(5);
-/// How long a floating address outlasts the daemon. That of VMs bridges a restart; the cluster's is useless without the daemon.
+/// How long a floating address outlasts a crash of the daemon. That of VMs bridges a restart; the cluster's is useless without the daemon.
 const LIFETIME: Duration = Duration::from_secs(30);
 const CLUSTER_LIFETIME: Duration = Duration::from_secs(6);
-/// How long the others leave an address to a silent host, if they [can wait](Holder::can_wait). It holds it at least that long.
-const RESTART: Duration = Duration::from_secs(15);
+/// The other VMs of a shared address may be out of reach without the daemon, and their hosts wait until this one lets go.
+const SHARED_LIFETIME: Duration = Duration::from_secs(12);
+/// Until the daemon returns. An address without any lifetime would pass for one of the host's own.
+const LASTING: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// Tells the other nodes of this host's networks.
 #[derive(Debug, Clone)]
@@ -61,7 +70,18 @@ impl Networks {
         }
     }
 
-    pub(crate) async fn publish(&self) -> Result<Interfaces, RoundError> {
+    /// Also reports the floating addresses that the last daemon has left, so that they stay here.
+    pub(crate) async fn publish_first(&self) -> Result<(), RoundError> {
+        self.publish_held(Interfaces::read(&self.bridge).await?.held().map(|at| (at, false)))?;
+        self.publish().await.map(drop)
+    }
+
+    fn publish_held(&self, held: impl Iterator<Item = (Ipv4Addr, bool)>) -> Result<(), RoundError> {
+        let held: BTreeMap<_, _> = held.take(FLOATING_MAX).collect();
+        Ok(self.gossip.publish(FLOATING, serde_json::to_string(&held)?)?)
+    }
+
+    async fn publish(&self) -> Result<Interfaces, RoundError> {
         let interfaces = Interfaces::read(&self.bridge).await?;
         self.gossip.publish(NETWORKS, serde_json::to_string(&interfaces.networks(self.api_port))?)?;
         Ok(interfaces)
@@ -84,14 +104,19 @@ impl Service {
         Arc::new(self.clone())
     }
 
-    /// Never returns.
-    pub(crate) async fn run(self, periodic: Periodic) {
+    pub(crate) async fn run(self, periodic: Periodic, stop: CancellationToken) {
         let (checks, wanted) = watch::channel(BTreeSet::new());
         let answers = answers::publish(wanted, self.networks.gossip.clone(), periodic.clone());
         let work = periodic.work("forwards", BUSY).retry_after(PACE).at_most_every(PACE);
         let work = work.woken_by(self.consensus.applied()).woken_by(self.observed.clone());
-        let mut keeper = Keeper { service: self, checks, started: Instant::now(), known: Known::default() };
-        tokio::join!(answers, work.run(async move || keeper.round().await));
+        let keeper = Keeper { service: self, checks, started: Instant::now(), known: Known::default() };
+        let keeper = Arc::new(Mutex::new(keeper));
+        let working = keeper.clone();
+        let rounds = work.run(async move || working.lock().await.round().await);
+        stop.run_until_cancelled(futures::future::join(answers, rounds)).await;
+        if let Err(error) = keeper.lock().await.leave().await {
+            tracing::warn!(error, "could not keep the floating addresses for the time without waifud");
+        }
     }
 }
 
@@ -112,8 +137,7 @@ struct Known {
     /// Its listening sockets, and when they were listed.
     sockets: (BTreeSet<Socket>, Option<Instant>),
     alive: BTreeSet<NodeId>,
-    /// When a node last went silent.
-    lost: Option<Instant>,
+    probes: Probes,
     filter: Filter,
     floating: Floating,
 }
@@ -121,9 +145,6 @@ struct Known {
 impl Known {
     fn note_alive(&mut self, observed: &Observed) {
         let alive: BTreeSet<_> = observed.nodes.iter().filter(|(_, seen)| seen.alive).map(|(id, _)| *id).collect();
-        if !self.alive.is_subset(&alive) {
-            self.lost = Some(Instant::now());
-        }
         if std::mem::replace(&mut self.alive, alive) != self.alive {
             self.floating.insist();
         }
@@ -158,22 +179,64 @@ impl Keeper {
             known.sockets = (listening(&host).await?, Some(Instant::now()));
         }
         let holders = forwards.holders(&observed);
-        let table = service.table(forwards, &observed, &holders, &host, &known.sockets.0);
-        let filtered = known.filter.ensure(&table).await;
+        let mut wanted = service.addresses(forwards, &holders);
+        let refused = known.probes.refused(&wanted, &holders, &observed, &host).await;
+        wanted.retain(|at, _| !refused.contains(at));
+        let mut table = service.table(forwards, &observed, &holders, &host, &known.sockets.0);
+        for entry in table.entries.iter_mut().filter(|entry| entry.forward.at.is_some_and(|at| refused.contains(&at))) {
+            // Guests must not send from the address of another machine.
+            entry.interface = None;
+        }
+        let filtered = known.filter.ensure(&table, &host).await;
         // Without the rules, the host's own services would be open at a floating address.
-        let mut wanted = if filtered.is_ok() { service.addresses(forwards, &holders) } else { Wanted::new() };
+        if filtered.is_err() {
+            wanted.clear();
+        }
         let next = if recorded.all.is_empty() { Next::After(IDLE) } else { Next::Interval };
         known.note_alive(&observed);
-        if known.lost.is_some_and(|at| at.elapsed() < RESTART) {
-            wanted.retain(|at, _| host.holds(*at) || holders.get(at).is_some_and(|holder| !holder.can_wait));
-        }
         known.floating.hold(&host, &wanted).await?;
+        let is_shared = |at| holders.get(at).is_some_and(|holder| holder.is_shared);
+        service.networks.publish_held(wanted.keys().map(|at| (*at, is_shared(at))))?;
         filtered?;
         if !table.entries.is_empty() {
             let_ports_reflect(&table.bridge)?;
         }
         known.looked = Some(Instant::now());
         Ok(next)
+    }
+
+    /// Lets the kernel keep the addresses whose VMs run here, because it can serve those without the daemon.
+    async fn leave(&mut self) -> Result<(), RoundError> {
+        let Self { service, known, .. } = self;
+        let forwards = &known.forwards.0;
+        let observed = service.observed.borrow().clone();
+        let host = Interfaces::read(&service.networks.bridge).await?;
+        // A daemon that has not yet heard the others leaves everything as it was.
+        if known.alive.is_empty() || host.held().next().is_none() {
+            return Ok(());
+        }
+        let holders = forwards.holders(&observed);
+        let mut wanted = service.addresses(forwards, &holders);
+        wanted.retain(|at, _| host.holds(*at));
+        let is_shared = |at: &Ipv4Addr| holders.get(at).is_some_and(|holder| holder.is_shared);
+        // The guests here are about to stop, and the other VMs should not wait for that.
+        if wanted.keys().any(is_shared) && systemd::is_shutting_down().await {
+            wanted.retain(|at, _| !is_shared(at));
+        }
+        let mut table = service.table(forwards, &observed, &holders, &host, &known.sockets.0);
+        for entry in &mut table.entries {
+            let mut here = entry.receivers.clone();
+            here.retain(|guest| !entry.elsewhere.contains(guest));
+            if let Some(lifetime) = entry.forward.at.and_then(|at| wanted.get_mut(&at))
+                && !here.is_empty()
+            {
+                *lifetime = LASTING;
+                // The mesh may end with the daemon.
+                entry.receivers = here;
+            }
+        }
+        known.filter.ensure(&table, &host).await?;
+        Ok(known.floating.leave(&host, &wanted).await?)
     }
 }
 
@@ -197,9 +260,12 @@ impl Service {
                 receivers: one.receivers(observed).iter().map(|vm| vm.ip).collect(),
                 leader: leader.filter(|leader| members.contains(leader)),
                 interface: one.forward.at.and_then(|at| host.towards(at)).map(str::to_owned),
+                is_held: stays && one.forward.at.is_some(),
                 members,
             }
         };
+        // The host keeps its services at an address that is its own by mistake.
+        let is_served = |one: &&Forwarded| one.forward.at.is_none_or(|at| host.owns(at).is_none());
         let others = forwards.networks(observed).flat_map(|(.., networks)| networks.addresses.clone());
         let vms = forwards.all.iter().flat_map(|one| &one.vms);
         Table {
@@ -209,14 +275,24 @@ impl Service {
             hosts: others.chain(host.networks(None).addresses).map(|own| own.addr()).collect(),
             kept: kept(forwards, sockets),
             in_lan: vms.filter(|vm| !vm.spec.hardware.bridges.is_empty()).map(|vm| vm.ip).collect(),
-            entries: forwards.all.iter().map(entry).collect(),
+            entries: forwards.all.iter().filter(is_served).map(entry).collect(),
         }
     }
 
     fn addresses(&self, forwards: &Forwards, holders: &BTreeMap<Ipv4Addr, Holder>) -> Wanted {
         let held = |Forwarded { forward, .. }: &Forwarded| {
-            let at = forward.at.filter(|at| holders.get(at).is_some_and(|holder| holder.node == self.me))?;
-            Some((at, if forward.target == ForwardTarget::Cluster { CLUSTER_LIFETIME } else { LIFETIME }))
+            let at = forward.at?;
+            let holder = holders.get(&at).filter(|holder| holder.node == self.me)?;
+            // A guest sends from its whole address, and would be cut off without it. After an automatic failover, it must be.
+            let is_needed =
+                forward.ports.is_none() && holder.follows.as_ref().is_some_and(|vm| vm.spec.failover.is_manual());
+            let lifetime = match forward.target {
+                ForwardTarget::Cluster => CLUSTER_LIFETIME,
+                _ if is_needed => LASTING,
+                _ if holder.is_shared => SHARED_LIFETIME,
+                _ => LIFETIME,
+            };
+            Some((at, lifetime))
         };
         forwards.all.iter().filter_map(held).collect()
     }

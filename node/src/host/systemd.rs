@@ -1,6 +1,7 @@
 //! Notifies systemd of the daemon's state, and looks at its other units. Without systemd, nothing happens.
 
-use std::path::Path;
+use std::{path::Path, process::Stdio, time::Duration};
+use tokio::{process::Command, time::timeout};
 
 /// The units for the host's shutdown that are not active beside the daemon's.
 pub(crate) fn inactive_units() -> impl Iterator<Item = &'static str> {
@@ -9,6 +10,14 @@ pub(crate) fn inactive_units() -> impl Iterator<Item = &'static str> {
     ["waifud-guests.service", "waifud-moves.service"]
         .into_iter()
         .filter(move |unit| is_active("waifud.service") && !is_active(unit))
+}
+
+/// Whether the whole host is about to reboot or to power off.
+pub(crate) async fn is_shutting_down() -> bool {
+    let mut command = Command::new("systemctl");
+    command.arg("is-system-running").env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).kill_on_drop(true);
+    let output = timeout(Duration::from_secs(3), command.output()).await;
+    output.is_ok_and(|output| output.is_ok_and(|output| output.stdout.starts_with(b"stopping")))
 }
 
 pub(crate) fn ready() {

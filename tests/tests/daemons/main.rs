@@ -15,6 +15,7 @@ mod downloads;
 mod events;
 mod expiry;
 mod failover;
+mod floating;
 mod garbage;
 mod grammar;
 mod https_ca;

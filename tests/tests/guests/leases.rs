@@ -227,8 +227,7 @@ async fn ordinary_events_cut_nobody_off() -> Result<()> {
     for (event, begin, seconds) in events {
         let began = now()?;
         begin(&mut cluster)?;
-        // A floating address needs the daemon of its host.
-        client.hears(&[AT_CARD], seconds)?;
+        client.hears(&BOTH, seconds)?;
         for node in 1..=WITNESS {
             if !cluster.daemon(node).is_running() {
                 cluster.start_daemon(node)?;

@@ -4,7 +4,10 @@
 use super::vm_change::find;
 use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of, view};
 use futures::future::join_all;
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 use waifud_api::{
     forward::{self as wire, ForwardCreate, ForwardCreateQuery, ForwardObstacle, ObstacleQuery},
     paths,
@@ -159,16 +162,19 @@ async fn check(
     let new = forward.clone();
     let read = app.consensus.read(move |view| {
         let is_ours = |other: &Forward| other.at == new.at && (new.at.is_some() || other.overlaps(&new));
-        Ok((view.forwards()?.iter().any(is_ours), Forwards::of(view, vec![new.clone()])?))
+        let all = view.forwards()?;
+        Ok((all.iter().any(is_ours), all.contains(&new), Forwards::of(view, vec![new.clone()])?))
     });
-    let ((is_ours, forwards), observed) = (read.await?, app.observed());
+    let ((is_ours, exists, forwards), observed) = (read.await?, app.observed());
+    if let Some(at) = forward.at.filter(|at| is_global(*at) && forward.from.is_empty() && !exists) {
+        let why =
+            format!("{at} is a global address, so name the networks that may connect; 0.0.0.0/0 is the whole internet");
+        return Err(field("from", why));
+    }
     let (mut asked, mut warnings) = match forward.at {
         Some(at) => hosts_for_address(&forwards, &observed, at)?,
         None => hosts_for_ports(&forwards, &observed, forward)?,
     };
-    if let Some(at) = forward.at.filter(|at| is_global(*at) && forward.from.is_empty()) {
-        warnings.push(format!("{at} is a global address, so the whole internet may connect; --from limits that"));
-    }
     asked.retain(|_| !is_ours);
     let query = ObstacleQuery { ports: forward.ports, global: !forward.from.is_empty(), at: forward.at };
     let answers = join_all(asked.iter().map(|(node, _)| ask(app, caller, *node, query))).await;
@@ -195,8 +201,8 @@ type Asked<'a> = (Vec<(NodeId, &'a NodeName)>, Vec<String>);
 
 fn hosts_for_address<'a>(forwards: &'a Forwards, observed: &'a Observed, at: Ipv4Addr) -> Result<Asked<'a>, Failure> {
     let hosts = || forwards.networks(observed);
-    if let Some((_, node, _)) = hosts().find(|(.., host)| host.addresses.iter().any(|own| own.addr() == at)) {
-        return Err(conflict(ProblemCode::InUse, format!("{at} is an address of {node}"), "take a free one"));
+    if let Some(found) = as_own_address(forwards, observed, at) {
+        return Err(conflict(ProblemCode::InUse, found, "take a free one"));
     }
     if !hosts().any(|(.., host)| host.can_hold(at)) {
         let all = hosts().flat_map(|(.., host)| &host.addresses).filter(|own| own.prefix_len() < 31);
@@ -208,6 +214,37 @@ fn hosts_for_address<'a>(forwards: &'a Forwards, observed: &'a Observed, at: Ipv
     let asked: Vec<_> = live.map(|(id, name, _)| (id, name)).take(ASKING_MAX).collect();
     let warning = asked.is_empty().then(|| format!("no host in the network of {at} is alive, so none holds it yet"));
     Ok((asked, Vec::from_iter(warning)))
+}
+
+fn as_own_address(forwards: &Forwards, observed: &Observed, at: Ipv4Addr) -> Option<String> {
+    let owner = forwards.networks(observed).find(|(.., host)| host.addresses.iter().any(|own| own.addr() == at));
+    owner.map(|(_, node, _)| format!("{at} is an address of {node}"))
+}
+
+/// The floating addresses of a deleted VM's forwards that other machines have got since, each with a sentence.
+pub(super) async fn lost_addresses(
+    app: &App,
+    caller: &Caller,
+    former: Vec<Forward>,
+) -> Result<BTreeMap<Ipv4Addr, String>, Failure> {
+    let mut addresses: BTreeSet<_> = former.iter().filter_map(|forward| forward.at).collect();
+    let (present, forwards) =
+        app.consensus.read(move |view| Ok((view.forwards()?, Forwards::of(view, former)?))).await?;
+    addresses.retain(|at| !present.iter().any(|forward| forward.at == Some(*at)));
+    let observed = app.observed();
+    let mut lost = BTreeMap::new();
+    let mut questions = Vec::new();
+    for at in addresses {
+        lost.extend(as_own_address(&forwards, &observed, at).map(|found| (at, found)));
+        // If no host can ask now, the one that takes the address does.
+        let (asked, _) = hosts_for_address(&forwards, &observed, at).unwrap_or_default();
+        for (node, _) in asked {
+            let query = ObstacleQuery { at: Some(at), ..ObstacleQuery::default() };
+            questions.push(async move { Some((at, ask(app, caller, node, query).await?.found?)) });
+        }
+    }
+    lost.extend(join_all(questions).await.into_iter().flatten());
+    Ok(lost)
 }
 
 fn hosts_for_ports<'a>(
@@ -246,7 +283,8 @@ pub(crate) async fn own_obstacle(app: &App, caller: &Caller, query: ObstacleQuer
     let forward = Forward { target: ForwardTarget::Labels(Default::default()), at, ports, from };
     let (actor, tried) = (caller.actor.clone(), forward.clone());
     propose::dry_run(&app.consensus, &caller.scope, level::FOURTH, move |view| view.try_grant(&actor, &tried)).await?;
-    let found = app.hardware.forward_obstacle(forward, app.observed().macs_of_hosts()).await.map_err(|why| {
+    let holders = at.map(|at| app.observed().macs_of_holders(at, &BTreeSet::new())).unwrap_or_default();
+    let found = app.hardware.forward_obstacle(forward, holders).await.map_err(|why| {
         tracing::warn!(why, "could not check the ports or the address of a forward");
         ControlError::Internal("the host's networks could not be examined")
     })?;

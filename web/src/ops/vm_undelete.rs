@@ -2,6 +2,7 @@
 
 use super::{
     answer::{vm_changed, with_warning},
+    forward::lost_addresses,
     owner::WORK_WITHIN,
     vm_change::shown,
 };
@@ -28,6 +29,7 @@ use waifud_control::{
 };
 use waifud_model::{
     command::Command,
+    forward::Forward,
     level,
     name::VmName,
     reject::Reject,
@@ -93,6 +95,11 @@ pub(crate) async fn run(
         .then(|| format!("it comes back without the devices that are gone, replaced or in use: {}", lost.join(", ")));
     let forwards = create.past.iter().flat_map(|past| &past.history.deletion).flat_map(|deletion| &deletion.forwards);
     let mut forwards: Vec<_> = forwards.cloned().collect();
+    let addresses = lost_addresses(app, caller, forwards.clone()).await?;
+    let why_lost = |forward: &Forward| addresses.get(&forward.at?);
+    if let Some(deletion) = create.past.as_mut().and_then(|past| past.history.deletion.as_mut()) {
+        deletion.forwards.retain(|forward| why_lost(forward).is_none());
+    }
     let macs: Vec<_> = create.spec.hardware.macs.chosen().collect();
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
         Ok(committed) => {
@@ -101,8 +108,10 @@ pub(crate) async fn run(
                 .then(|| format!("it has a new address, because {old_address} is no longer free"));
             let present = app.consensus.read(|view| view.forwards()).await?;
             forwards.retain(|forward| !present.contains(forward));
-            let taken =
-                forwards.iter().map(|lost| format!("it is without the forward {lost}, which is no longer free"));
+            let taken = forwards.iter().map(|lost| match why_lost(lost) {
+                Some(why) => format!("it is without the forward {lost}, because {why}"),
+                None => format!("it is without the forward {lost}, which is no longer free"),
+            });
             let warning = warning
                 .into_iter()
                 .chain(off)

@@ -9,7 +9,7 @@ use waifud_control::{
     forwards::{Forwarded, Forwards, Holder},
     ports::Observed,
 };
-use waifud_model::{forward::ForwardTarget, scope::Scope, vm::Vm};
+use waifud_model::{forward::ForwardTarget, ids::NodeId, scope::Scope, vm::Vm};
 
 /// The forwards that a scope may see: its own, those that reach one of its VMs, and the cluster's address. With `of`, only
 /// those of that VM.
@@ -35,8 +35,12 @@ pub(crate) fn shown(
     scope: &Scope,
 ) -> wire::Forward {
     let forward = &forwarded.forward;
-    let holder = forward.at.and_then(|at| holders.get(&at)).map(|holder| holder.node);
-    let live = forwards.networks(observed).filter(|(id, ..)| observed.alive(*id).is_some());
+    let holder = forward.at.and_then(|at| {
+        let Holder { node, left_with, .. } = holders.get(&at)?;
+        let holds = |id: &NodeId| observed.seen(*id).is_some_and(|seen| seen.holds(at));
+        Some([node].into_iter().chain(left_with).copied().find(holds).unwrap_or(*node))
+    });
+    let live = forwards.networks(observed).filter(|(id, ..)| observed.alive(*id).is_some() || holder == Some(*id));
     let addresses = live.flat_map(|(id, node, networks)| {
         let own = networks.addresses.iter().map(|own| own.addr()).filter(|own| forward.opens(*own));
         let all = own.chain(forward.at.filter(|_| holder == Some(id)));

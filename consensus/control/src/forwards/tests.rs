@@ -47,6 +47,7 @@ impl World {
                 api_port: Some(7443),
                 ..HostNetworks::default()
             }),
+            floating: Some(BTreeMap::new()),
             ..NodeSeen::default()
         };
         let forward = Forward { target, at: Some(AT), ports: ports.parse().ok(), from: BTreeSet::new() };
@@ -70,6 +71,24 @@ impl World {
 
     fn holder(&self) -> Option<u64> {
         self.0.holders(&self.1).get(&AT).map(|holder| holder.node.get())
+    }
+
+    /// Lets the live hosts take and give up the address, and returns its holder.
+    fn settle(&mut self) -> u64 {
+        let holder = self.0.holders(&self.1).remove(&AT).unwrap();
+        for n in 1..=3 {
+            let seen = self.seen(n);
+            if seen.alive {
+                seen.floating = Some((holder.node == node(n)).then_some((AT, holder.is_shared)).into_iter().collect());
+            }
+        }
+        assert_eq!(self.holder(), Some(holder.node.get()), "it must come to rest");
+        holder.node.get()
+    }
+
+    fn migrate(&mut self, vm: usize, to: u8) {
+        let vm = Arc::make_mut(&mut self.0.all[0].vms[vm - 1]);
+        vm.node = node(to);
     }
 
     fn receivers(&self) -> String {
@@ -97,7 +116,7 @@ fn only_shared_tcp_ports_are_checked() {
 }
 
 #[test]
-fn address_follows_the_oldest_vm_that_is_up() {
+fn address_without_a_holder_goes_to_the_oldest_vm() {
     let mut world = World::shared("80", 2);
     assert_eq!(world.holder(), Some(1));
     world.set_state(1, VmState::Paused);
@@ -115,13 +134,54 @@ fn address_follows_the_oldest_vm_that_is_up() {
 }
 
 #[test]
-fn taking_over_can_wait_only_while_no_other_vm_is_up() {
-    for (vms, can_wait) in [(1, true), (2, false)] {
-        let mut world = World::shared("80", vms);
-        assert!(!world.0.holders(&world.1)[&AT].can_wait);
-        world.seen(1).alive = false;
-        assert_eq!(world.0.holders(&world.1)[&AT].can_wait, can_wait);
-    }
+fn address_stays_while_its_vms_start_stop_and_move() {
+    let mut world = World::shared("80", 2);
+    world.set_state(1, VmState::Stopped);
+    assert_eq!(world.settle(), 2);
+    world.set_state(1, VmState::Running);
+    assert_eq!(world.settle(), 2, "an older VM has started");
+    world.set_state(2, VmState::Stopped);
+    assert_eq!(world.settle(), 2, "the other VM has connections through it");
+    world.set_state(2, VmState::Running);
+    world.migrate(2, 3);
+    assert_eq!(world.settle(), 2);
+    world.seen(2).alive = false;
+    assert_eq!(world.settle(), 1);
+    world.seen(2).alive = true;
+    world.seen(2).since = Timestamp(99);
+    assert_eq!(world.settle(), 1, "a holder that returns gives way");
+}
+
+#[test]
+fn address_follows_a_vm_that_has_it_alone() {
+    let mut world = World::shared("80", 2);
+    assert_eq!(world.settle(), 1);
+    world.set_state(2, VmState::Stopped);
+    assert_eq!(world.settle(), 1);
+    world.migrate(1, 3);
+    assert_eq!(world.settle(), 3);
+}
+
+#[test]
+fn hosts_choose_like_0_4_while_one_runs_it() {
+    let mut world = World::shared("80", 2);
+    world.seen(2).floating = Some([(AT, true)].into());
+    assert_eq!(world.holder(), Some(2));
+    world.seen(1).floating = None;
+    assert_eq!(world.holder(), Some(1));
+}
+
+#[test]
+fn address_is_left_with_a_silent_holder_of_its_vm() {
+    let mut world = World::shared("80", 2);
+    let left_with = |world: &World| Vec::from_iter(world.0.holders(&world.1)[&AT].left_with.iter().map(|id| id.get()));
+    assert_eq!(world.settle(), 1);
+    world.seen(2).alive = false;
+    assert!(left_with(&world).is_empty(), "it was no holder");
+    world.seen(1).alive = false;
+    assert_eq!(left_with(&world), [1]);
+    world.migrate(1, 3);
+    assert!(left_with(&world).is_empty(), "the VM has failed over");
 }
 
 #[test]

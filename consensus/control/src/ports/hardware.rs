@@ -28,7 +28,7 @@ pub trait HostHardware: Send + Sync + fmt::Debug {
     ) -> Result<DeviceSource, (ProblemCode, String)>;
 
     /// What uses the ports or the floating address of a forward already, if anything does. `nodes` are the MAC addresses of
-    /// all hosts.
+    /// the hosts that may hold that address.
     async fn forward_obstacle(&self, forward: Forward, nodes: Vec<Mac>) -> Result<Option<String>, String>;
 
     fn time_zone(&self) -> TimeZone;

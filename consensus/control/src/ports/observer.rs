@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    net::Ipv4Addr,
     str::FromStr,
     sync::Arc,
 };
@@ -140,10 +141,18 @@ pub struct NodeSeen {
     pub answers: BTreeMap<VmId, Vec<u16>>,
     /// Its own networks; none if it is a witness or too old.
     pub networks: Option<HostNetworks>,
+    /// The floating addresses that it holds, each with whether it [is shared](crate::forwards::Holder::is_shared). None if it
+    /// is too old to report them.
+    pub floating: Option<BTreeMap<Ipv4Addr, bool>>,
     pub images: BTreeSet<Blake3>,
 }
 
 impl NodeSeen {
+    /// Whether it reports that it holds this floating address.
+    pub fn holds(&self, at: Ipv4Addr) -> bool {
+        self.floating.as_ref().is_some_and(|held| held.contains_key(&at))
+    }
+
     /// Its history, if it answers or refuses this node. A silent node may have rejoined since it was heard.
     pub fn current_history(&self) -> Option<u64> {
         self.refuses_in.or(self.history.filter(|_| self.alive))
@@ -206,6 +215,14 @@ impl Observed {
 
     pub fn macs_of_hosts(&self) -> Vec<Mac> {
         self.nodes.values().flat_map(|seen| &seen.networks).flat_map(|networks| networks.macs.clone()).collect()
+    }
+
+    /// The MAC addresses that may answer for a floating address without a conflict: those of its holders, and of hosts that
+    /// are too old to report that. The hosts in `except` do not count.
+    pub fn macs_of_holders(&self, at: Ipv4Addr, except: &BTreeSet<NodeId>) -> Vec<Mac> {
+        let hosts = self.nodes.iter().filter(|(id, _)| !except.contains(id)).map(|(_, seen)| seen);
+        let holders = hosts.filter(|seen| seen.floating.is_none() || seen.holds(at));
+        holders.flat_map(|seen| &seen.networks).flat_map(|networks| networks.macs.clone()).collect()
     }
 
     /// True if a live node has the image with this digest.

@@ -7,7 +7,7 @@ use rustix::{
     net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt},
 };
 use std::{
-    collections::BTreeMap,
+    collections::BTreeSet,
     io,
     net::Ipv4Addr,
     os::fd::{AsRawFd as _, OwnedFd},
@@ -25,21 +25,17 @@ pub(super) async fn announce(interface: &str, addresses: Vec<Ipv4Addr>) -> Resul
     on(interface, move |link| addresses.iter().try_for_each(|address| link.request(*address, *address))).await
 }
 
-/// The machines that answer for these addresses, except those with the MAC addresses `ours`.
-pub async fn answering(
-    interface: &str,
-    addresses: Vec<Ipv4Addr>,
-    ours: Vec<Mac>,
-) -> Result<BTreeMap<Ipv4Addr, Mac>, NetworkError> {
+/// The other machines that answer for these addresses.
+pub async fn answering(interface: &str, addresses: Vec<Ipv4Addr>) -> Result<BTreeSet<(Ipv4Addr, Mac)>, NetworkError> {
     on(interface, move |link| {
-        let mut found = BTreeMap::new();
+        let mut found = BTreeSet::new();
         for _ in 0..PROBES {
             // A request without a sender changes no cache.
             addresses.iter().try_for_each(|address| link.request(Ipv4Addr::UNSPECIFIED, *address))?;
             let end = Instant::now() + LISTEN;
             while let Some((address, mac)) = link.next_sender(end)? {
-                if addresses.contains(&address) && !ours.contains(&mac) && mac != link.mac {
-                    found.insert(address, mac);
+                if addresses.contains(&address) && mac != link.mac {
+                    found.insert((address, mac));
                 }
             }
         }

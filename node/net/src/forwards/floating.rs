@@ -1,10 +1,20 @@
 //! Holds floating addresses on this host's interfaces.
 //!
-//! Each has a lifetime that the daemon renews, so the kernel removes it if the daemon ends or hangs. Its scope is the link,
-//! so the host never chooses it as the source of its own connections, and other nodes never see it as this node's.
+//! Each has a lifetime that the daemon renews, so the kernel can remove it if the daemon crashes or hangs. Its scope is the link,
+//! so the host does not choose it as the source for routes with a gateway, and other nodes never see it as this node's.
 
 use super::{Interfaces, arp};
-use crate::{NetworkError, addresses::index, netlink::Netlink};
+use crate::{
+    NetworkError,
+    addresses::index,
+    firewall::nft,
+    netlink::Netlink,
+    nftables::{
+        self, Family,
+        text::{list, set},
+    },
+    turns,
+};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressScope, CacheInfo};
 use std::{
     collections::BTreeMap,
@@ -14,6 +24,10 @@ use std::{
 
 /// For so long after a change, each call announces the addresses: one packet may be lost, or the last holder may be later.
 const EAGER: Duration = Duration::from_secs(5);
+/// An address is renewed and announced at least this often.
+const AGAIN: Duration = Duration::from_millis(7500);
+/// The table by which the kernel gives way to another holder while the daemon is stopped.
+const TABLE: &str = "waifud-floating";
 /// The longest name of an interface or a label.
 const LABEL_MAX: usize = 15;
 
@@ -22,8 +36,10 @@ pub type Wanted = BTreeMap<Ipv4Addr, Duration>;
 
 #[derive(Debug, Default)]
 pub struct Floating {
-    /// When each address was last renewed and announced.
-    renewed: BTreeMap<Ipv4Addr, Instant>,
+    /// When each address was last renewed and announced, and with which lifetime.
+    renewed: BTreeMap<Ipv4Addr, (Instant, Duration)>,
+    /// Whether the table of [`Self::leave`] is known to be absent.
+    is_in_charge: bool,
     eager_until: Option<Instant>,
 }
 
@@ -35,6 +51,48 @@ impl Floating {
 
     /// Holds these addresses and no others. It must be called three times within each lifetime.
     pub async fn hold(&mut self, host: &Interfaces, wanted: &Wanted) -> Result<(), NetworkError> {
+        self.set(host, wanted).await?;
+        // A kernel that cannot list the table has none.
+        if !self.is_in_charge && nftables::rules(Family::Arp, TABLE).is_ok_and(|rules| !rules.is_empty()) {
+            turns::after_libvirt(turns::PATIENCE).await;
+            nft(&["delete", "table", "arp", TABLE], "").await?;
+        }
+        self.is_in_charge = true;
+        Ok(())
+    }
+
+    /// Leaves these addresses to the kernel, because the daemon stops. It cannot learn of a failover or of a changed forward,
+    /// so it sends no ARP for an address while another machine announces that.
+    pub async fn leave(&mut self, host: &Interfaces, wanted: &Wanted) -> Result<(), NetworkError> {
+        self.is_in_charge = false;
+        if !wanted.is_empty() {
+            let held = set("held", "ipv4_addr", wanted.keys());
+            let own = set("own", "ether_addr", host.networks(None).macs);
+            let seconds = 3 * AGAIN.as_secs();
+            let script = format!(
+                r#"table arp {TABLE}
+delete table arp {TABLE}
+table arp {TABLE} {{
+{held}{own}	set taken {{ type ipv4_addr; flags dynamic,timeout; timeout {seconds}s; }}
+	chain input {{
+		type filter hook input priority filter; policy accept;
+		arp saddr ip @held arp saddr ether != @own update @taken {{ arp saddr ip }}
+	}}
+	chain output {{
+		type filter hook output priority filter; policy accept;
+		arp saddr ip @taken drop
+	}}
+}}
+"#
+            );
+            turns::after_libvirt(turns::PATIENCE).await;
+            nft(&["-f", "-"], &script).await?;
+            tracing::info!(addresses = list(wanted.keys()), "leaving floating addresses to the kernel");
+        }
+        self.set(host, wanted).await
+    }
+
+    async fn set(&mut self, host: &Interfaces, wanted: &Wanted) -> Result<(), NetworkError> {
         let netlink = Netlink::open().map_err(NetworkError::Addresses)?;
         for (address, message) in host.held.iter().filter(|(address, _)| !wanted.contains_key(address)) {
             tracing::info!(%address, "giving up a floating address");
@@ -49,14 +107,17 @@ impl Floating {
         let is_eager = self.eager_until.is_some_and(|until| now < until);
         let mut due = BTreeMap::<_, Vec<_>>::new();
         for (&address, lifetime) in wanted {
-            let is_fresh = self.renewed.get(&address).is_some_and(|at| now - *at < *lifetime / 4);
+            let is_fresh = self
+                .renewed
+                .get(&address)
+                .is_some_and(|(at, given)| given == lifetime && now - *at < AGAIN.min(*lifetime / 4));
             let Some(interface) = host.towards(address).filter(|_| is_eager || !is_fresh) else { continue };
             add(&netlink, interface, address, *lifetime).await.map_err(|source| NetworkError::Address {
                 address,
                 interface: interface.to_owned(),
                 source,
             })?;
-            self.renewed.insert(address, now);
+            self.renewed.insert(address, (now, *lifetime));
             due.entry(interface).or_default().push(address);
         }
         for (interface, addresses) in due {

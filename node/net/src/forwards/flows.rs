@@ -1,9 +1,10 @@
 //! Ends the connections that the kernel would go on translating by rules that are gone.
 //!
 //! The kernel remembers each translation while packets keep coming. Without this, a DNS or VPN client would stay with a
-//! stopped VM, and a deleted forward would stay open. The attributes are those of `linux/netfilter/nfnetlink_conntrack.h`.
+//! stopped VM, a deleted forward would stay open, and a guest would go on sending from an address that it has lost. The
+//! attributes are those of `linux/netfilter/nfnetlink_conntrack.h`.
 
-use super::{MARK, Table};
+use super::{Entry, Interfaces, MARK, SENT, Table};
 use crate::nftables::{Family, ask, attribute};
 use nix::libc::{IPPROTO_TCP, IPPROTO_UDP};
 use rtnetlink::packet_core::{NLA_F_NESTED, NLA_HEADER_SIZE, NLM_F_ACK, NLM_F_DUMP};
@@ -26,13 +27,14 @@ struct Direction {
     to: (Ipv4Addr, u16),
 }
 
-pub(super) fn end_outdated(table: &Table) -> io::Result<()> {
+pub(super) fn end_outdated(table: &Table, host: &Interfaces) -> io::Result<()> {
     let mut outdated = Vec::new();
     ask(GET, NLM_F_DUMP, Family::Ipv4 as u8, &[], |flow| {
         let mark = attribute(flow, CONNECTION_MARK).and_then(|mark| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
         if let [Some(original), Some(reply)] = [ORIGINAL, REPLY].map(|kind| attribute(flow, kind))
             && let [Some(sent), Some(answered)] = [original, reply].map(direction)
-            && is_outdated(table, sent, answered, mark & MARK != 0)
+            && (is_outdated(table, sent, answered, mark & MARK != 0)
+                || has_wrong_source(table, host, sent, answered, mark))
         {
             outdated.push(original.to_vec());
         }
@@ -83,4 +85,34 @@ fn is_outdated(table: &Table, sent: Direction, answered: Direction, is_forwarded
     let guests = if is_tcp { &entry.members } else { &entry.receivers };
     let wanted_port = entry.forward.ports.map_or(port, |ports| port - ports.outer.first + ports.inner.first);
     !(guests.contains(&guest) && guest_port == wanted_port && entry.forward.admits(sent.from.0))
+}
+
+/// Whether a connection that a guest has begun has a floating address that it must not have, or lacks one. A connection of TCP
+/// cannot change its address, so it keeps one that works.
+fn has_wrong_source(table: &Table, host: &Interfaces, sent: Direction, answered: Direction, mark: u32) -> bool {
+    let (guest, port) = sent.from;
+    let (peer, _) = sent.to;
+    let is_tcp = sent.protocol == Some(Protocol::Tcp);
+    // The source that a forward gives it. Without ports, the kernel chooses one.
+    let source = |entry: &Entry| {
+        let at =
+            entry.forward.at.filter(|_| entry.members.contains(&guest) && (is_tcp || entry.interface.is_some()))?;
+        let Some(ports) = entry.forward.ports else { return Some((at, answered.to.1)) };
+        let applies = Some(ports.protocol) == sent.protocol && ports.inner.contains(port);
+        let applies = applies && (is_tcp || (entry.answers_udp() && entry.forward.admits(peer)));
+        applies.then(|| (at, port - ports.inner.first + ports.outer.first))
+    };
+    if mark & SENT != 0 {
+        return !table.entries.iter().any(|entry| source(entry) == Some(answered.to));
+    }
+    if is_tcp || mark & MARK != 0 || table.cluster.contains(&peer) {
+        return false;
+    }
+    let leaves_through = |entry: &Entry| {
+        let mut own = host.own.iter().filter(|own| Some(&own.interface) == entry.interface.as_ref());
+        // 0.4 has translated it without a mark.
+        entry.forward.at == Some(answered.to.0)
+            || own.any(|own| own.address.addr() == answered.to.0 || own.address.contains(&peer))
+    };
+    table.entries.iter().any(|entry| source(entry).is_some() && leaves_through(entry))
 }

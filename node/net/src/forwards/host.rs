@@ -1,6 +1,6 @@
 //! What forwards need to know of this host: its addresses, and the ports on which it listens. Changes nothing.
 
-use crate::{MESH, NetworkError, netlink::Netlink};
+use crate::{CARD_TAP, MESH, NetworkError, netlink::Netlink};
 use futures::TryStreamExt as _;
 use ipnet::Ipv4Net;
 use rtnetlink::packet_route::{
@@ -50,13 +50,15 @@ pub struct Socket {
 pub(super) struct Own {
     pub(super) interface: String,
     pub(super) address: Ipv4Net,
-    /// None on a tunnel.
+    /// None on a tunnel, and on a bridge that leads only to guests.
     pub(super) mac: Option<Mac>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct Interfaces {
     pub(super) own: Vec<Own>,
+    /// The addresses of interfaces without a link into their network, and those interfaces.
+    cut_off: Vec<(Ipv4Net, String)>,
     /// The floating addresses that this host holds.
     pub(super) held: Vec<(Ipv4Addr, AddressMessage)>,
 }
@@ -75,20 +77,26 @@ impl Interfaces {
             });
             let (Some(ip), Ok(name)) = (ip, nix::net::if_::if_indextoname(header.index)) else { continue };
             let interface = name.to_string_lossy().into_owned();
-            let setting = |name| fs::read_to_string(format!("/sys/class/net/{interface}/{name}")).unwrap_or_default();
             let expires = !header.flags.contains(AddressHeaderFlags::Permanent);
             if header.prefix_len == 32 && header.scope == AddressScope::Link && expires {
                 found.held.push((ip, message));
-            } else if !is_inside(&interface, bridge) && setting("carrier").trim() == "1" {
-                let mac = setting("address").trim().parse().ok().filter(|mac| *mac != Mac([0; 6]));
+            } else if !is_inside(&interface, bridge) {
                 let address = Ipv4Net::new(ip, header.prefix_len).unwrap_or(ip.into());
-                found.own.push(Own { interface, address, mac });
+                let is_linked = has_uplink(&interface, bridge);
+                if !is_linked {
+                    found.cut_off.push((address, interface.clone()));
+                }
+                if setting(&interface, "carrier") == "1" {
+                    let mac =
+                        setting(&interface, "address").parse().ok().filter(|mac| is_linked && *mac != Mac([0; 6]));
+                    found.own.push(Own { interface, address, mac });
+                }
             }
         }
         Ok(found)
     }
 
-    /// A tunnel cannot hold a floating address, so its addresses are reported without their networks.
+    /// Addresses of interfaces that cannot hold a floating address are reported without their networks.
     pub fn networks(&self, api_port: Option<u16>) -> HostNetworks {
         let address = |own: &Own| if own.mac.is_some() { own.address } else { own.address.addr().into() };
         let macs: BTreeSet<_> = self.own.iter().filter_map(|own| own.mac).collect();
@@ -99,6 +107,23 @@ impl Interfaces {
     pub fn towards(&self, floating: Ipv4Addr) -> Option<&str> {
         let own = self.own.iter().find(|own| own.mac.is_some() && is_neighbour(own.address, floating));
         own.map(|own| own.interface.as_str())
+    }
+
+    /// The interface that could hold a floating address if it had a link, and the ports of which it would need one.
+    pub fn cut_off_from(&self, floating: Ipv4Addr, bridge: &str) -> Option<(&str, Vec<String>)> {
+        let (_, interface) = self.cut_off.iter().find(|(own, _)| is_neighbour(*own, floating))?;
+        let mut ports = below(interface);
+        ports.retain(|port| !is_of_guest(port, bridge));
+        self.towards(floating).is_none().then_some((interface.as_str(), ports))
+    }
+
+    /// The interface that has this address as one of the host's own.
+    pub fn owns(&self, address: Ipv4Addr) -> Option<&str> {
+        self.own.iter().find(|own| own.address.addr() == address).map(|own| own.interface.as_str())
+    }
+
+    pub fn held(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.held.iter().map(|(address, _)| *address)
     }
 
     pub fn holds(&self, floating: Ipv4Addr) -> bool {
@@ -139,6 +164,31 @@ impl Socket {
     }
 }
 
+fn setting(interface: &str, name: &str) -> String {
+    fs::read_to_string(format!("/sys/class/net/{interface}/{name}")).unwrap_or_default().trim().to_owned()
+}
+
+/// The ports of a bridge or a bond, or the interface that carries a VLAN.
+fn below(interface: &str) -> Vec<String> {
+    let files = fs::read_dir(format!("/sys/class/net/{interface}")).into_iter().flatten().flatten();
+    files.filter_map(|file| Some(file.file_name().to_str()?.strip_prefix("lower_")?.to_owned())).collect()
+}
+
+fn is_of_guest(port: &str, bridge: &str) -> bool {
+    port.starts_with(CARD_TAP) || is_inside(port, bridge)
+}
+
+/// Whether frames can leave this host through an interface. A guest's port alone keeps the carrier of a bridge on, and that of
+/// all VLANs on it.
+fn has_uplink(interface: &str, bridge: &str) -> bool {
+    let ports = below(interface);
+    // 3 is `BR_STATE_FORWARDING`; the spanning tree blocks other ports.
+    let is_open = |port: &str| matches!(setting(port, "brport/state").as_str(), "" | "3");
+    let leads_out = |port: &String| !is_of_guest(port, bridge) && is_open(port) && has_uplink(port, bridge);
+    let needs_port = !ports.is_empty() || !setting(interface, "bridge/bridge_id").is_empty();
+    setting(interface, "carrier") == "1" && (!needs_port || ports.iter().any(leads_out))
+}
+
 /// The address and port in a line of `/proc/net/tcp`, if its socket has this state. Addresses are words in the CPU's order.
 fn bound(line: &str, state: &str) -> Option<(IpAddr, u16)> {
     let mut columns = line.split_whitespace();
@@ -162,7 +212,7 @@ mod tests {
         let own = Ipv4Addr::new(127, 0, 0, 2);
         let interfaces = Interfaces {
             own: vec![Own { interface: "lo".to_owned(), address: own.into(), mac: None }],
-            held: Vec::new(),
+            ..Interfaces::default()
         };
         let listeners = ["127.0.0.2:0", "[::ffff:127.0.0.2]:0", "127.0.0.3:0"].map(|at| TcpListener::bind(at).unwrap());
         let udp = UdpSocket::bind("0.0.0.0:0").unwrap();

@@ -14,6 +14,8 @@ mod floating;
 mod flows;
 mod host;
 mod rules;
+#[cfg(test)]
+mod tests;
 
 pub use arp::answering;
 pub use floating::{Floating, Wanted};
@@ -26,12 +28,14 @@ use super::{
     turns,
 };
 use std::{collections::BTreeSet, fs, io, net::Ipv4Addr};
-use waifud_model::forward::Forward;
+use waifud_model::forward::{Forward, Protocol};
 
 const TABLE: &str = "waifud-forwards";
 
 /// The bit in the marks of forwarded connections. Tailscale, Docker and Kubernetes use lower ones.
 pub(super) const MARK: u32 = 1 << 28;
+/// The bit in the marks of connections that a guest has begun, and that have a floating address as their source.
+const SENT: u32 = 1 << 27;
 
 /// Everything that the rules are made from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +66,18 @@ pub struct Entry {
     pub leader: Option<Ipv4Addr>,
     /// This host's interface in the network of that address.
     pub interface: Option<String>,
+    /// Whether this host is the holder of that address.
+    pub is_held: bool,
+}
+
+impl Entry {
+    /// Whether datagrams from the guest's ports leave from the floating address. Their answers must return to that guest, and
+    /// from their real sender. So it has to be the only one, and on the holder.
+    fn answers_udp(&self) -> bool {
+        self.is_held
+            && self.members.len() == 1
+            && self.forward.ports.is_some_and(|ports| ports.protocol == Protocol::Udp)
+    }
 }
 
 /// Keeps the kernel's table as it is wanted.
@@ -74,7 +90,7 @@ pub struct Filter {
 
 impl Filter {
     /// Writes the table if it has changed or another program has removed it. Otherwise this costs one system call.
-    pub async fn ensure(&mut self, table: &Table) -> Result<(), NetworkError> {
+    pub async fn ensure(&mut self, table: &Table, host: &Interfaces) -> Result<(), NetworkError> {
         let unreadable = |source| NetworkError::Unreadable { source };
         let generation = nftables::generation().map_err(unreadable)?;
         let written = self.written.as_ref().filter(|(written, _)| written == table);
@@ -89,7 +105,8 @@ impl Filter {
             self.written = None;
             nft(&["-f", "-"], &rules::render(table)).await?;
             let wanted = table.clone();
-            let ended = waifud_tasks::spawn_blocking(move || flows::end_outdated(&wanted)).await;
+            let host = host.clone();
+            let ended = waifud_tasks::spawn_blocking(move || flows::end_outdated(&wanted, &host)).await;
             ended.map_err(io::Error::other).flatten().map_err(NetworkError::Connections)?;
         }
         self.seen = nftables::generation().map_err(unreadable)?;

@@ -2,7 +2,7 @@
 //!
 //! Only the first packet of a connection passes the rules for single forwards.
 
-use super::{Entry, MARK, TABLE, Table};
+use super::{Entry, MARK, SENT, TABLE, Table};
 use crate::{
     MESH,
     nftables::text::{list, set},
@@ -128,18 +128,26 @@ fn translate(entry: &Entry) -> Vec<String> {
 }
 
 /// Gives the floating address to what a guest sends first. After a move, that may be the next part of an open connection.
-fn answer(Entry { forward, members, interface, .. }: &Entry) -> Option<String> {
+fn answer(entry: &Entry) -> Option<String> {
+    let Entry { forward, members, interface, .. } = entry;
     let at: Ipv4Addr = forward.at.filter(|_| !members.is_empty())?;
     let guests = match &members[..] {
         [one] => one.to_string(),
         several => format!("{{ {} }}", list(several)),
     };
     let from_guests = format!("oifname \"{}\" ip saddr {guests}", interface.as_ref()?);
+    let translation = format!("ct mark set ct mark | {SENT} snat to {at}");
     let Some(Ports { outer, protocol, inner }) = forward.ports else {
-        return Some(format!("{from_guests} snat to {at}"));
+        return Some(format!("{from_guests} {translation}"));
     };
     let port = port(protocol, "sport", inner, outer);
-    is_tcp(forward.ports).then(|| format!("{from_guests} tcp sport {inner} tcp flags & syn == 0 snat to {at}{port}"))
+    if protocol == Protocol::Tcp {
+        return Some(format!("{from_guests} tcp sport {inner} tcp flags & syn == 0 {translation}{port}"));
+    }
+    // Others must not learn of a port that is closed to them.
+    let from = ipnet::Ipv4Net::aggregate(&Vec::from_iter(forward.from.iter().copied()));
+    let clients = if from.is_empty() { String::new() } else { format!(" ip daddr {{ {} }}", list(from)) };
+    entry.answers_udp().then(|| format!("{from_guests}{clients} udp sport {inner} {translation}{port}"))
 }
 
 fn is_tcp(ports: Option<Ports>) -> bool {
@@ -178,6 +186,7 @@ mod tests {
             elsewhere: Vec::new(),
             leader: at.and(guests(vms).pop()),
             interface: at.map(|_| "eth0".to_owned()),
+            is_held: at.is_some(),
         };
         Table {
             bridge: "waifubr0".to_owned(),
@@ -192,6 +201,8 @@ mod tests {
                 entry("25", None, 0, &["0.0.0.0/0"]),
                 entry("443:8443", Some(50), 2, &[]),
                 entry("5000-5002:6000-6002", Some(50), 2, &[]),
+                entry("5060-5061:6060-6061/udp", Some(50), 1, &["192.168.1.0/24"]),
+                entry("123/udp", Some(50), 2, &[]),
                 entry("", Some(51), 1, &[]),
                 entry("7443", Some(52), 0, &[]),
             ],

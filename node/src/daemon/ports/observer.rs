@@ -12,7 +12,7 @@ use crate::{
         pool_monitor::POOLS,
     },
     guests::{
-        forwards::{ANSWERS, NETWORKS},
+        forwards::{ANSWERS, FLOATING, NETWORKS},
         lan::LAN,
         usage::NODE_USAGE,
     },
@@ -260,6 +260,7 @@ fn seen(
         lan: lists(published, LAN),
         answers: lists(published, ANSWERS),
         networks: get(NETWORKS).and_then(|text| serde_json::from_str(text).ok()),
+        floating: get(FLOATING).and_then(|text| serde_json::from_str(text).ok()),
         images: images.filter_map(|(key, _)| version_of(key)).collect::<BTreeSet<_>>(),
     }
 }

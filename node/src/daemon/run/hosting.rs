@@ -82,7 +82,7 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
             networks: Networks::new(config, gossip.clone()),
         };
         doctor.add_probe(forwards.probe());
-        tracker.spawn(stop.clone().run_until_cancelled_owned(forwards.run(periodic.clone())));
+        tracker.spawn(forwards.run(periodic.clone(), stop.clone()));
     }
     let mut changing = facts.clone();
     let first = changing.borrow_and_update().clone();

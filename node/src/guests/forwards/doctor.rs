@@ -1,47 +1,26 @@
 //! What is in the way of forwards on this host: for one that a user adds, and for the doctor.
 
-use super::{Service, kept, listening};
-use futures::future::try_join_all;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
-};
+use super::{Service, kept, listening, probes::strangers};
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_control::{forwards::Forwards, ports::Probe};
 use waifud_macros::async_trait;
 use waifud_model::{forward::Forward, vm::Mac};
-use waifud_net::forwards::{Interfaces, Socket, answering};
+use waifud_net::forwards::{Interfaces, Socket};
 use waifud_tasks::RoundError;
 
-/// What uses the ports or the floating address of a forward. `hosts` are the MAC addresses of all hosts.
+/// What uses the ports or the floating address of a forward. `hosts` are the MAC addresses of the hosts that may hold it.
 pub(crate) async fn obstacle(bridge: &str, forward: &Forward, hosts: &[Mac]) -> Result<Option<String>, RoundError> {
     let host = Interfaces::read(bridge).await?;
     Ok(match forward.at {
-        Some(at) => strangers(&host, [at], hosts).await?.pop(),
+        Some(at) => strangers(&host, &[(at, hosts.to_vec())].into()).await?.remove(&at),
         None => listening(&host).await?.iter().find(|socket| socket.is_taken_by(forward)).map(listens),
     })
 }
 
 fn listens(Socket { address, protocol, port }: &Socket) -> String {
     format!("listens on {port}/{protocol} at {address}")
-}
-
-/// A sentence for each of these addresses that a machine other than the hosts answers for.
-async fn strangers(
-    host: &Interfaces,
-    addresses: impl IntoIterator<Item = Ipv4Addr>,
-    hosts: &[Mac],
-) -> Result<Vec<String>, RoundError> {
-    let mut by_interface = BTreeMap::<_, Vec<_>>::new();
-    for (interface, address) in addresses.into_iter().filter_map(|address| Some((host.towards(address)?, address))) {
-        by_interface.entry(interface).or_default().push(address);
-    }
-    let asked = by_interface.into_iter().map(|(interface, addresses)| answering(interface, addresses, hosts.to_vec()));
-    let found = try_join_all(asked).await?.into_iter().flatten();
-    Ok(found
-        .map(|(address, mac)| format!("another machine answers for {address}, with the MAC address {mac}"))
-        .collect())
 }
 
 #[async_trait]
@@ -76,19 +55,34 @@ impl Service {
                 remedy,
             ));
         }
-        let held = floating.iter().copied().filter(|at| host.holds(*at));
-        for seen in strangers(&host, held, &observed.macs_of_hosts()).await? {
+        let holders = forwards.holders(&observed);
+        let mut asked = BTreeMap::new();
+        for &at in &floating {
+            // Each host reports its own addresses, so the holder need not tell those from a handover.
+            if host.holds(at)
+                || host.owns(at).is_some()
+                || holders.get(&at).is_some_and(|holder| holder.node == self.me)
+            {
+                asked.insert(at, observed.macs_of_hosts());
+            }
+            if let Some((interface, ports)) = host.cut_off_from(at, &self.networks.bridge) {
+                let through = if ports.is_empty() { String::new() } else { format!(" through {}", ports.join(" or ")) };
+                let seen = format!("{interface} has no link into the network of {at}{through}");
+                let remedy = "check the cable, and the port of the switch";
+                found.push(Finding::warning(Check::Other, seen, "this host cannot hold that floating address", remedy));
+            }
+        }
+        for (at, seen) in strangers(&host, &asked).await? {
+            let means = if observed.nodes.values().any(|seen| seen.holds(at)) {
+                "clients reach that machine or the forward by chance"
+            } else {
+                "no host takes the floating address, so its forwards do not work"
+            };
             let remedy = "give that machine another address, and take this one out of the router's DHCP range";
-            found.push(Finding::wrong(
-                Check::Other,
-                seen,
-                "clients reach that machine or the forward by chance",
-                remedy,
-            ));
+            found.push(Finding::wrong(Check::Other, seen, means, remedy));
         }
         // One host is enough to say it.
         if forwards.hosts.iter().find(|(id, _)| observed.alive(*id).is_some()).is_some_and(|(id, _)| *id == self.me) {
-            let holders = forwards.holders(&observed);
             for at in floating.iter().filter(|at| !holders.contains_key(at)) {
                 let seen = format!("no live host can hold the floating address {at}");
                 let remedy = "start a host in that network, or check its cable and address; for the cluster's address, also [api] listen";

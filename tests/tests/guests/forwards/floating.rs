@@ -26,7 +26,10 @@ async fn floating_address_follows_its_vm_and_survives_its_holder() -> Result<()>
     only_free_addresses_are_taken(&cluster)?;
     whole_address_is_the_vms(&cluster, &spare)?;
     it_stays_while_waifud_restarts(&mut cluster)?;
+    // An address follows only a VM that has it alone.
+    ctl(&cluster, 1, &["label", "spare", "app-"])?;
     connections_survive_moves(&cluster, &web)?;
+    ctl(&cluster, 1, &["label", "spare", "app=web"])?;
 
     let poller = poll(cluster.host(CLIENT), &format!("http://{SHARED}/"))?;
     longest_gap(&poller)?;
@@ -37,7 +40,8 @@ async fn floating_address_follows_its_vm_and_survives_its_holder() -> Result<()>
     print_measurement(&format!("holder killed: {:.1} s without service", longest_gap(&poller)?));
     cluster.host(3).link_up()?;
     cluster.boot(3)?;
-    held_by(&cluster, SHARED, 3)
+    reaches(cluster.host(CLIENT), &format!("{SHARED}:8080"), "web")?;
+    held_by(&cluster, SHARED, 2)
 }
 
 fn held_by(cluster: &Cluster, address: &str, holder: usize) -> Result<()> {
