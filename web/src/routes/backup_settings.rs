@@ -69,7 +69,8 @@ pub(super) async fn remove_target(
     Path(name): Path<TargetName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    settings::remove_target(&app, &caller.author(key), name).await.map(gone)
+    let (done, warning) = settings::remove_target(&app, &caller.author(key), name).await?;
+    Ok(with_warning(warning, gone(done)))
 }
 
 /// Show the recovery sheet of a target, with all its secrets.

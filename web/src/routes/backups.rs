@@ -111,7 +111,7 @@ pub(super) async fn delete(
     Ok(with_warning(warning, gone(done)))
 }
 
-/// Keep a backup from expiring. It becomes a manual one.
+/// Keep a backup from expiring. It becomes a manual one, and its target gets a mark that says so.
 #[utoipa::path(post, path = "/api/v1/backups/{id}/keep", tag = "backups", operation_id = "keep_backup", params(("id" = String, Path)),
     responses((status = 200, body = Backup)))]
 pub(super) async fn keep(

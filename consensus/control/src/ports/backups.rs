@@ -36,10 +36,13 @@ pub trait Backups: Send + Sync + fmt::Debug {
     /// Makes the list of backups match a target.
     async fn sync(&self, target: &Target) -> Result<(), BackupsError>;
 
+    /// Notes in a target that a backup is kept; without one, all that the list has as kept.
+    async fn mark_kept(&self, target: &Target, only: Option<Sha256>) -> Result<(), BackupsError>;
+
     /// Removes a deleted backup from its target.
     async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError>;
 
-    /// Does both for all backups of a target, and frees their space. Returns how much, and whether more could be freed
+    /// Does all of that for all backups of a target, and frees their space. Returns how much, and whether more could be freed
     /// if the target had room.
     async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError>;
 

@@ -102,6 +102,10 @@ impl ports::Backups for NodeBackups {
         Ok(self.get().await?.sync(target).await?)
     }
 
+    async fn mark_kept(&self, target: &Target, only: Option<Sha256>) -> Result<(), BackupsError> {
+        Ok(self.get().await?.mark_kept(target, only).await?)
+    }
+
     async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError> {
         Ok(self.get().await?.forget(target, Some(vec![id])).await?)
     }

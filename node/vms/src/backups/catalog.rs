@@ -2,9 +2,11 @@
 
 use super::Error;
 use serde::{Deserialize, Serialize};
-use waifud_backup::Stored;
+use std::collections::BTreeSet;
+use waifud_backup::{NewBackup, Stored};
 use waifud_model::{
     backup::{BackedUp, Backup, Proof},
+    digest::Sha256,
     ids::ClusterId,
     name::{DiskName, NodeName, TargetName},
     node::Arch,
@@ -98,6 +100,32 @@ pub(super) fn origin(stored: &Stored) -> (ClusterId, u64) {
     (value(stored, "cluster").unwrap_or_default(), value(stored, "history").unwrap_or_default())
 }
 
+/// Whether a schedule made it.
+pub(super) fn is_scheduled(stored: &Stored) -> bool {
+    stored.tags.iter().any(|tag| tag == "scheduled")
+}
+
+/// The snapshot that says that a backup is kept. It has a host of its own, because `restic forget` counts the snapshots of each
+/// host. It is a moment older than the backup, so that restic never takes it for `latest`.
+pub(super) fn mark(backup: &Stored) -> NewBackup {
+    NewBackup {
+        host: format!("kept.{:.8}", backup.id),
+        time_ms: backup.time_ms.saturating_sub(1),
+        tags: vec![format!("keeps={}", backup.id)],
+        files: Vec::new(),
+        parent: None,
+    }
+}
+
+/// The backup that a snapshot marks as kept.
+pub(super) fn kept_by(stored: &Stored) -> Option<Sha256> {
+    value(stored, "keeps")
+}
+
+pub(super) fn marked(all: &[Stored]) -> BTreeSet<Sha256> {
+    all.iter().filter_map(kept_by).collect()
+}
+
 /// The record of a snapshot; none if its tags are not those of a backup.
 pub(super) fn record(stored: &Stored, target: &TargetName, foreign: bool) -> Option<Backup> {
     let has = |flag: &str| stored.tags.iter().any(|tag| tag == flag);
@@ -122,7 +150,7 @@ pub(super) fn record(stored: &Stored, target: &TargetName, foreign: bool) -> Opt
         node: value(stored, "node")?,
         at: Timestamp(stored.time_ms),
         order: value(stored, "order")?,
-        scheduled: has("scheduled") && !foreign,
+        scheduled: is_scheduled(stored) && !foreign,
         disks: values(stored, "disk").filter_map(disk).collect(),
         size: ByteSize::bytes(stored.size),
         added: ByteSize::bytes(stored.added),

@@ -36,6 +36,7 @@ mod catalog;
 mod control;
 mod create;
 mod files;
+mod keep;
 mod notify;
 mod pace;
 mod prune;

@@ -30,13 +30,13 @@ const LISTED_WITHIN: Duration = Duration::from_secs(30);
 const LOCKED_AGAIN: Duration = Duration::from_secs(20);
 
 impl Backups {
-    /// Adds the backups that the list lacks, and reports those that the target has lost.
+    /// Adds the backups that the list lacks, and reports those that the target has lost. A backup that one of the two has as
+    /// kept becomes so in both.
     pub async fn sync(&self, target: &Target) -> Result<()> {
         let lineage = self.lineage().await?;
         // The list is read first, so that a backup that is made meanwhile does not seem to be gone.
         let before: BTreeSet<_> = self.listed(target).await?.iter().map(|backup| backup.id).collect();
-        let repository = self.repository(target).await?;
-        let stored = blocking(move || repository.list()).await?;
+        let stored = self.stored(target).await?;
         let there: BTreeSet<Sha256> = stored.iter().filter_map(|stored| stored.id.parse().ok()).collect();
         // Another node may have deleted a backup meanwhile, which it has recorded before.
         self.node
@@ -46,6 +46,8 @@ impl Backups {
             .map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
         let mut listed = self.listed(target).await?;
         let has_vanished = |backup: &Backup| backup.proof.damage == Some(Damage::Vanished);
+        let mut kept = catalog::marked(&stored);
+        kept.extend(listed.iter().filter(|backup| !backup.scheduled && !backup.foreign).map(|backup| backup.id));
         let record = |stored: &Stored| {
             let (cluster, history) = catalog::origin(stored);
             let is_own = match &lineage {
@@ -53,7 +55,8 @@ impl Backups {
                 None => history == 0 || history == self.history(),
             };
             let backup = catalog::record(stored, &target.name, !is_own || cluster != self.node.cluster)?;
-            Some(Backup { foreign: backup.foreign && lineage.is_some(), ..backup })
+            let scheduled = backup.scheduled && !kept.contains(&backup.id);
+            Some(Backup { foreign: backup.foreign && lineage.is_some(), scheduled, ..backup })
         };
         let mut found: Vec<_> = stored.iter().filter_map(record).collect();
         let foreign: BTreeSet<_> = found.iter().filter(|backup| backup.foreign).map(|backup| backup.id).collect();
@@ -68,12 +71,19 @@ impl Backups {
 
         found.retain(|backup| !before.contains(&backup.id) || over.contains(&backup.id));
         found.sort_by_key(|backup| backup.order);
+        let is_newly_kept = |backup: &mut Backup| {
+            backup.scheduled && !backup.deleted && kept.contains(&backup.id) && there.contains(&backup.id)
+        };
+        let newly_kept: Vec<_> = listed.extract_if(.., is_newly_kept).collect();
         listed.retain(|backup| before.contains(&backup.id) && !there.contains(&backup.id) && !has_vanished(backup));
         // If the list lacked later backups of a guest, it is older than the target, or another cluster writes there. Then a
         // schedule that it does not know has let the earlier ones expire.
         let latest: BTreeMap<_, _> = found.iter().map(|backup| (backup.guest(), backup.order)).collect();
         let has_expired = |backup: &mut Backup| latest.get(&backup.guest()).is_some_and(|order| *order > backup.order);
         self.drop_records(target, listed.extract_if(.., has_expired).map(|backup| backup.id).collect()).await?;
+        // Only a person may propose to keep a backup, so these are listed again too.
+        self.drop_records(target, newly_kept.iter().map(|backup| backup.id).collect()).await?;
+        found.extend(newly_kept.into_iter().map(|backup| Backup { scheduled: false, ..backup }));
         for found in found.chunks(BATCH) {
             self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
                 .await?;
@@ -84,6 +94,12 @@ impl Backups {
         if let Some(last) = listed.last() {
             let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());
             self.notify("has vanished", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
+        }
+        // A target that is full must still be pruned.
+        if self.may_write(target).is_ok()
+            && let Err(error) = self.mark_kept(target, None).await
+        {
+            tracing::warn!(target = %target.name, error = chain(&error), "could not mark the kept backups in their target");
         }
         self.targets.of(&target.name).is_synced.store(true, Ordering::Relaxed);
         Ok(())
@@ -109,12 +125,8 @@ impl Backups {
     async fn end_of_earlier(&self, present: u64) -> Result<Timestamp> {
         let mut end = Timestamp(0);
         for target in self.node.consensus.read(|view| view.backup_targets()).await? {
-            let list = async {
-                let repository = self.repository(&target).await?;
-                blocking(move || repository.list()).await
-            };
             // The comparison with a target that is away reports that.
-            let Ok(Ok(all)) = tokio::time::timeout(LISTED_WITHIN, list).await else { continue };
+            let Ok(Ok(all)) = tokio::time::timeout(LISTED_WITHIN, self.stored(&target)).await else { continue };
             let is_earlier = |stored: &&Stored| {
                 let (cluster, history) = catalog::origin(stored);
                 cluster == self.node.cluster && history != present
@@ -135,7 +147,9 @@ impl Backups {
             return Ok(());
         }
         let repository = self.repository(target).await?;
-        let names: Vec<_> = ids.iter().map(ToString::to_string).collect();
+        let mut names: Vec<_> = ids.iter().map(ToString::to_string).collect();
+        let is_its_mark = |stored: &Stored| catalog::kept_by(stored).is_some_and(|id| ids.contains(&id));
+        names.extend(self.stored(target).await?.into_iter().filter(is_its_mark).map(|mark| mark.id));
         blocking(move || repository.forget(&names)).await?;
         self.drop_records(target, ids).await
     }
@@ -201,7 +215,7 @@ impl Backups {
         }
     }
 
-    async fn listed(&self, target: &Target) -> Result<Vec<Backup>> {
+    pub(super) async fn listed(&self, target: &Target) -> Result<Vec<Backup>> {
         let mut all = self.node.consensus.read(|view| view.backups()).await?;
         all.retain(|backup| backup.target == target.name);
         Ok(all)

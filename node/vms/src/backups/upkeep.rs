@@ -3,7 +3,7 @@
 //! A node does this for its own VMs, and the leader also for the cluster's state. Every round finds out again what is due,
 //! so nothing has to be remembered across a restart.
 
-use super::{Backups, Error, Result};
+use super::{Backups, Error, Result, catalog};
 use crate::reconcile::ProposeFailure;
 use std::{
     collections::BTreeMap,
@@ -300,6 +300,11 @@ impl Backups {
             return Ok(());
         }
         synced?;
+        // Another cluster that uses the target may have kept one.
+        let marked = catalog::marked(&self.stored(target).await?);
+        if expired.iter().any(|id| marked.contains(id)) {
+            return self.sync(target).await;
+        }
         self.propose(BackupCommand::Expire(expired.clone())).await?;
         // The daily prune tries again, and reports what it cannot remove.
         if let Err(error) = self.forget(target, Some(expired)).await {

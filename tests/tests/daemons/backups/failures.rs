@@ -85,6 +85,18 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     refused(&cluster, "backup target prune vault", "append-only")?;
     shows(&cluster, "doctor", "vault could not be pruned, and has 1 deleted backups").await?;
 
+    // The mark of a kept backup needs no deletion.
+    ctl(&cluster, "backup schedule --cluster --target vault --every 1000w --keep 7d")?;
+    let of_state = async || {
+        let all = cluster.client(1).backups(&Default::default()).await.ok()?.value;
+        all.into_iter().find(|backup| backup.vm.is_none())
+    };
+    let scheduled = wait("a backup of the state", of_state).await?;
+    ctl(&cluster, &format!("backup keep {}", scheduled.short_id()))?;
+    ctl(&cluster, "backup target remove vault --yes")?;
+    ctl(&cluster, &format!("backup target add vault --sheet {}", targets.text("vault.sheet")))?;
+    assert_eq!(of_state().await.map(|kept| (kept.id, kept.scheduled)), Some((scheduled.id, false)));
+
     ctl(&cluster, "delete db --now --yes")?;
     assert_eq!(listed(&cluster, 1).await?.len(), 3);
 

@@ -28,6 +28,7 @@ async fn backups_and_snapshots_go_only_as_announced() -> Result<()> {
         has(&cluster, count, count).await?;
     }
     smaller_rules_wait(&cluster).await?;
+    kept_backup_is_marked_in_its_target(&cluster, &targets).await?;
     undelete_takes_an_id(&cluster).await?;
 
     let sheet = format!("backup target add other {} --sheet {}", targets.text("unmounted"), targets.text("nas.sheet"));
@@ -103,6 +104,32 @@ async fn smaller_rules_wait(cluster: &Cluster) -> Result<()> {
     ctl(cluster, "snapshot schedule -l round=1 --off")?;
     ctl(cluster, "backup schedule -l round=1 --every 1h --keep 1h")?;
     has(cluster, 2, 3).await
+}
+
+/// Of the two backups of `db`, the older one is kept.
+async fn kept_backup_is_marked_in_its_target(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
+    let kept = listed(cluster, 2).await?.remove(0);
+    let restic = |script: &str| targets.with_sheet(cluster.host(1), "nas", script);
+    let marks = format!("restic snapshots --no-lock --json --tag keeps={}", kept.id);
+    let mark = serde_json::from_str::<serde_json::Value>(&restic(&marks)?)?[0]["id"].take();
+    let mark = targets.path("nas/snapshots").join(mark.as_str().context("there is no mark")?);
+
+    // Version 0.4 has left the mark only in the state.
+    fs::remove_file(&mark)?;
+    shows(cluster, "backup target prune nas", "freed").await?;
+    assert!(restic(&marks)?.contains(&format!("kept.{}", kept.short_id())));
+    restic("restic check --no-lock --read-data; restic dump --no-lock latest vm.json")?;
+
+    ctl(cluster, "backup target remove nas --yes")?;
+    ctl(cluster, &format!("backup target add nas --sheet {}", targets.text("nas.sheet")))?;
+    let found = listed(cluster, 1).await?;
+    assert_eq!(Vec::from_iter(found.iter().map(|backup| backup.scheduled)), [false, true]);
+    assert_eq!(found[0].id, kept.id);
+    ctl(cluster, "backup schedule --all --every 1h --keep 1h --now")?;
+
+    ctl(cluster, &format!("backup delete {} --yes", kept.short_id()))?;
+    assert!(!restic(&marks)?.contains("kept."));
+    Ok(())
 }
 
 /// The older of two deleted VMs with one name comes back with its schedule, although its template is gone.

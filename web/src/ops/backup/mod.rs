@@ -111,6 +111,16 @@ pub(crate) async fn keep(app: &App, author: &Author, backup: &Backup) -> Result<
         return Err(BackupsError::Missing(format!("backup {} was deleted", short_id(backup.id))).into());
     }
     let done = commit(app, author, BackupCommand::Keep(backup.id)).await?;
+    // The record comes first, because it holds off this cluster's schedules while the target is away.
+    let target = target(app, Some(backup.target.clone())).await?;
+    if let Err(error) = app.backups.mark_kept(&target, Some(backup.id)).await {
+        let (id, name) = (short_id(backup.id), target.name);
+        return Err(BackupsError::Failed(format!(
+            "backup {id} no longer expires in this cluster, but could not be marked in {name}: {error}. When {name} can be \
+             written, repeat this: waifuctl backup keep {id}"
+        ))
+        .into());
+    }
     let kept = shown(app, backup.id).await?;
     Ok(done.map(|()| kept))
 }

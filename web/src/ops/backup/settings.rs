@@ -108,8 +108,21 @@ pub(crate) async fn confirm(app: &App, author: &Author, name: TargetName) -> Res
     shown(app, commit(app, author, BackupCommand::ConfirmSheet(name.clone())).await?, name).await
 }
 
-pub(crate) async fn remove_target(app: &App, author: &Author, name: TargetName) -> Result<Done<()>, Failure> {
-    commit(app, author, BackupCommand::RemoveTarget(target(app, Some(name)).await?.name)).await
+/// Also returns a warning. A target that does not answer can be removed too.
+pub(crate) async fn remove_target(
+    app: &App,
+    author: &Author,
+    name: TargetName,
+) -> Result<(Done<()>, Option<String>), Failure> {
+    let target = target(app, Some(name)).await?;
+    let mut warning = None;
+    // The list goes with the target, and may be the only record that a backup is kept.
+    if app.backups.reach(&target).await == Some(Ok(()))
+        && let Err(error) = app.backups.mark_kept(&target, None).await
+    {
+        warning = Some(format!("if you add it again, repeat waifuctl backup keep; not all marks are in it: {error}"));
+    }
+    Ok((commit(app, author, BackupCommand::RemoveTarget(target.name)).await?, warning))
 }
 
 /// The VMs that a request is about, or none for the cluster's state, and its target.
