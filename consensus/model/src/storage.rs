@@ -7,6 +7,7 @@ mod history;
 mod retention;
 mod rule;
 mod schedule;
+mod terms;
 mod times;
 
 pub use ahead::{Ahead, Lead};
@@ -14,6 +15,7 @@ pub use history::{Deletion, DiskHistory, DiskSet, Identity, Orphans, Restore};
 pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
 pub use rule::{KeepRule, Rule, Schedules, Zones};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget, describe};
+pub use terms::Terms;
 pub use times::{At, Times};
 
 use crate::{

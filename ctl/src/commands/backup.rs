@@ -67,10 +67,13 @@ pub(crate) enum Command {
         target: Option<TargetName>,
     },
     /// Make backups regularly; without options, list the schedules
+    ///
+    /// A VM, or a set of labels, has one schedule for each target. If it exists, what you do not name stays as it is.
     #[command(before_help = "Examples:
   waifuctl backup schedule --all --at 03:00 --keep 7d,4w,6mo --verify-at 'sun 05:00'
   waifuctl backup schedule db-1 --every 1h --keep 24h,7d --target nas
   waifuctl backup schedule --cluster --every 1d --keep 7d
+  waifuctl backup schedule --all --keep 7d,4w,12mo
   waifuctl backup schedule db-1 --off
   waifuctl backup schedule")]
     Schedule(schedule::Args),

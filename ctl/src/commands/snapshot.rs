@@ -1,6 +1,6 @@
 //! `snapshot`: takes, lists, restores, deletes and schedules snapshots.
 
-use super::retention::{expire_now, set_rule, tell_dropped, tell_next_run};
+use super::retention::{Dropped, agree_on, describe_change, expire_now, set_rule, tell_next_run};
 use super::selection::{Selection, VmWord, labels};
 use crate::{
     complete, confirm,
@@ -18,7 +18,7 @@ use waifud_model::{
     change::check_text,
     labels::Label,
     name::{SnapshotName, VmName},
-    storage::{Interval, Keep, Times, describe},
+    storage::{Interval, Keep, Terms, Times},
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -100,9 +100,12 @@ pub(crate) enum Command {
         name: SnapshotName,
     },
     /// Take snapshots regularly; without options, list the schedules
+    ///
+    /// A VM, or a set of labels, has one schedule. If it exists, what you do not name stays as it is.
     #[command(before_help = "Examples:
   waifuctl snapshot schedule web-1 --at 03:00 --keep 7d,4w
-  waifuctl snapshot schedule -l env=prod --every 1h --keep 24h,7d,4w,6mo
+  waifuctl snapshot schedule -l env=prod --every 1h --keep 6h,7d
+  waifuctl snapshot schedule web-1 --keep 7d,6w
   waifuctl snapshot schedule web-1 --off
   waifuctl snapshot schedule")]
     Schedule(ScheduleArgs),
@@ -136,13 +139,16 @@ pub(crate) struct ScheduleArgs {
     #[arg(short, long, value_name = "KEY=VALUE", group = "target")]
     label: Vec<Label>,
     /// How often: 1h, 6h, 1d, 1w [default with --at: on each of its days]
-    #[arg(long, value_name = "TIME", group = "when", requires_all = ["keep", "target"])]
+    #[arg(long, value_name = "TIME", group = "when", requires = "target")]
     every: Option<Interval>,
     /// The time of day in the cluster's zone, perhaps with days: 03:00, "sat 22:30", "mon-fri 18:00"
-    #[arg(long, value_name = "[DAYS] HH:MM", group = "when", requires_all = ["keep", "target"])]
+    #[arg(long, value_name = "[DAYS] HH:MM", group = "when", requires = "target")]
     at: Option<Times>,
-    /// Keep the newest snapshot of each of so many hours, days, weeks and months: 24h,7d,4w,6mo
-    #[arg(long, value_name = "RULE", requires = "when")]
+    /// Run at no set time of day any more
+    #[arg(long, group = "when", requires = "target", conflicts_with = "at")]
+    no_at: bool,
+    /// Keep the newest snapshot of each of so many hours, days, weeks and months: 6h,3d,3w,3mo
+    #[arg(long, value_name = "RULE", requires = "target")]
     keep: Option<Keep>,
     /// End the schedule; its snapshots stay, unless another schedule covers the VM
     #[arg(long, requires = "target", conflicts_with_all = ["when", "keep"])]
@@ -283,14 +289,18 @@ async fn delete(context: &Context, Delete { vm, names, if_exists, dry_run }: Del
 
 async fn schedule(
     context: &Context,
-    ScheduleArgs { vm, label, every, at, keep, off, now }: ScheduleArgs,
+    ScheduleArgs { vm, label, every, at, no_at, keep, off, now }: ScheduleArgs,
 ) -> Result<(), Failure> {
     let wanted = TimedSchedule { vm, labels: labels(label)?, every, keep, at, next_at: None };
-    if let Some((every, keep)) = every.or(at.map(Times::usual_interval)).zip(keep) {
-        let before = context.client.timed_schedules().await?.value;
-        let set = set_rule(context, context.client.set_timed_schedule(&wanted), now).await?;
-        context.progress.done(&format!("{} has a schedule", wanted.name()), &describe(every, at, keep));
-        tell_dropped(context, "--at", before.iter().find(|old| old.name() == set.name()).and_then(|old| old.at), at);
+    if !wanted.terms().is_empty() || no_at {
+        let is_its_own = |one: &TimedSchedule| one.vm.is_some() == wanted.vm.is_some() && one.labels == wanted.labels;
+        let old = schedules_of(context, &wanted).await?.into_iter().find(is_its_own).map(|old| old.terms());
+        let dropped = Dropped { at: no_at, verify_at: false };
+        let new = agree_on(context, &wanted.name(), old, wanted.terms(), dropped).await?;
+        let Terms { every, keep, at, .. } = new;
+        let whole = TimedSchedule { every, keep, at, ..wanted.clone() };
+        let set = set_rule(context, context.client.replace_schedule(&whole), now).await?;
+        context.progress.done(&format!("{} has a schedule", wanted.name()), &describe_change(old, new));
         if at.is_some() {
             let listed = schedules_of(context, &set).await?.into_iter().find(|one| one.name() == set.name());
             tell_next_run(context, at, listed.and_then(|listed| listed.next_at)).await?;

@@ -109,6 +109,12 @@ pub struct TimedSchedule {
     pub next_at: Option<Time>,
 }
 
+impl TimedSchedule {
+    pub const fn terms(&self) -> waifud_model::storage::Terms {
+        waifud_model::storage::Terms { every: self.every, keep: self.keep, at: self.at, verify_at: None }
+    }
+}
+
 /// A [`TimedSchedule`] without its times, as programs for version 0.3 build it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -130,6 +136,16 @@ pub struct SchedulesQuery {
     /// Whether they have their times of day and their next run. Clients of version 0.3 refuse those fields.
     #[serde(default)]
     pub times: bool,
+}
+
+/// The query of the requests that set a schedule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ScheduleQuery {
+    /// The request is the whole schedule. Without this, the fields that it leaves out stay as they are, and it is refused if the
+    /// schedule would run less often or keep less.
+    #[serde(default)]
+    pub replace: bool,
 }
 
 /// The query of `POST /vms/{name}/snapshots`.

@@ -3,7 +3,7 @@
 use super::vm_change;
 use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
 use http::HeaderMap;
-use waifud_api::snapshot as wire;
+use waifud_api::{problem::ProblemCode, snapshot as wire};
 use waifud_common::clock::zones;
 use waifud_consensus::state::{ReadError, View};
 use waifud_control::{
@@ -18,7 +18,7 @@ use waifud_model::{
     node::Node,
     reject::Reject,
     scope::Scope,
-    storage::{At, CHAINED_SNAPSHOTS_MAX, Interval, Keep, Schedule, ScheduleTarget, StorageCommand, Times},
+    storage::{At, CHAINED_SNAPSHOTS_MAX, Interval, Keep, Schedule, ScheduleTarget, StorageCommand, Terms, Times},
     time::Timestamp,
     vm::Vm,
 };
@@ -71,38 +71,64 @@ pub(crate) async fn set(
     author: &Author,
     target: ScheduleTarget,
     request: wire::TimedSchedule,
+    query: wire::ScheduleQuery,
 ) -> Result<Done<wire::TimedSchedule>, Failure> {
     let all = app.consensus.read(|view| view.all_schedules()).await?;
-    let old = all.snapshots.iter().find(|old| old.target == target).and_then(|old| old.at);
-    let rule = rule_of(app, request.every, request.keep, (request.at, old))?;
-    let shown = wire::TimedSchedule { every: rule.map(|(every, ..)| every), next_at: None, ..request };
-    let command = match rule {
-        Some((every, keep, at)) => {
+    let old = all.snapshots.iter().find(|old| old.target == target);
+    let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: None });
+    let (command, shown) = match Timetable::after(app, old, request.terms(), query)? {
+        Some(Timetable { every, keep, at, .. }) => {
             let schedule = Schedule { target, every, keep, at };
-            StorageCommand::SetSchedule(app.consensus.read(move |view| check(view, schedule)).await??)
+            let command = StorageCommand::SetSchedule(app.consensus.read(move |view| check(view, schedule)).await??);
+            (command, wire::TimedSchedule { every: Some(every), keep: Some(keep), next_at: None, ..request })
         }
-        None => StorageCommand::DeleteSchedule(target),
+        None => (StorageCommand::DeleteSchedule(target), wire::TimedSchedule { next_at: None, ..request }),
     };
     Ok(propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, |_| Some(shown))?)
 }
 
-/// What a request for a schedule of snapshots or backups comes to; none if it ends one. Setting the `old` times again
-/// forgives no missed run.
-pub(super) fn rule_of(
-    app: &App,
-    every: Option<Interval>,
-    keep: Option<Keep>,
-    (at, old): (Option<Times>, Option<At>),
-) -> Result<Option<(Interval, Keep, Option<At>)>, ControlError> {
-    match (every.or(at.map(Times::usual_interval)), keep) {
-        (Some(every), Some(keep)) => {
-            at.map_or(Ok(()), |at| at.check(every))
-                .map_err(|why| ControlError::Field { field: "at", why: why.to_owned() })?;
-            let new = at.map(|times| At { times, since: app.clock.now() });
-            Ok(Some((every, keep, old.filter(|old| Some(old.times) == at).or(new))))
+/// A schedule of snapshots or backups, without its VMs.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Timetable {
+    pub(super) every: Interval,
+    pub(super) keep: Keep,
+    pub(super) at: Option<At>,
+    pub(super) verify_at: Option<Times>,
+}
+
+impl Timetable {
+    /// What a request makes of the old one; none if it ends it. Setting the old times again forgives no missed run.
+    pub(super) fn after(
+        app: &App,
+        old: Option<Self>,
+        named: Terms,
+        query: wire::ScheduleQuery,
+    ) -> Result<Option<Self>, ControlError> {
+        if named.is_empty() {
+            return Ok(None);
         }
-        (None, None) => Ok(None),
-        _ => Err(ControlError::Field { field: "keep", why: "give it together with every".to_owned() }),
+        let base = old.filter(|_| !query.replace).map(Self::terms);
+        let new = named.over(base.unwrap_or_default());
+        let Terms { every: Some(every), keep: Some(keep), at, verify_at } = new else {
+            return Err(ControlError::Field { field: "keep", why: "give it together with every".to_owned() });
+        };
+        at.map_or(Ok(()), |at| at.check(every))
+            .map_err(|why| ControlError::Field { field: "at", why: why.to_owned() })?;
+        if let Some(base) = base.filter(|base| new.protects_less(*base)) {
+            return Err(ControlError::Conflict {
+                code: ProblemCode::NameTaken,
+                detail: format!("there is a schedule already ({base}), and the new one ({new}) would protect less"),
+                remedy: "send the whole schedule with ?replace=true, or end the present one first".to_owned(),
+            });
+        }
+        let unchanged = old.and_then(|old| old.at).filter(|old| Some(old.times) == at);
+        let at = unchanged.or(at.map(|times| At { times, since: app.clock.now() }));
+        Ok(Some(Self { every, keep, at, verify_at }))
+    }
+
+    fn terms(self) -> Terms {
+        let at = self.at.map(|at| at.times);
+        Terms { every: Some(self.every), keep: Some(self.keep), at, verify_at: self.verify_at }
     }
 }
 

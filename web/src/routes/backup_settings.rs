@@ -27,8 +27,7 @@ use waifud_api::{
         BackupTarget, BackupTargetQuery, BackupTargetSet, NotifyQuery, NotifySettings, RecoverySheet,
         TimedBackupSchedule,
     },
-    snapshot::Expiring,
-    snapshot::SchedulesQuery,
+    snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
 };
 use waifud_control::propose::Done;
 use waifud_model::name::TargetName;
@@ -132,18 +131,19 @@ pub(super) async fn schedules(
     Ok(Json(app.consensus.read(move |view| view::backup::schedules(view, now)).await?).into_response())
 }
 
-/// Set or end a schedule of backups.
+/// Set, change or end a schedule of backups. There is one for the same VMs and target.
 #[utoipa::path(put, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "set_backup_schedule",
-    request_body = TimedBackupSchedule, responses((status = 200, body = TimedBackupSchedule)))]
+    params(ScheduleQuery), request_body = TimedBackupSchedule, responses((status = 200, body = TimedBackupSchedule)))]
 pub(super) async fn set_schedule(
     Operator(caller): Operator,
     State(app): State<App>,
     headers: HeaderMap,
+    Query(query): Query<ScheduleQuery>,
     KeyedJson { key, body }: KeyedJson<TimedBackupSchedule>,
 ) -> Result<Response, Failure> {
     let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
     let author = caller.author(key);
-    let done = settings::set_schedule(&app, &author, (vms.clone(), target.clone()), body).await?;
+    let done = settings::set_schedule(&app, &author, (vms.clone(), target.clone()), body, query).await?;
     Ok(with_warning(
         retention::warning(&app, &caller, vms, Kinds::Backups(target)).await,
         changed(StatusCode::OK, done),

@@ -25,7 +25,8 @@ use axum::{
 use http::{HeaderMap, StatusCode};
 use waifud_api::{
     snapshot::{
-        CopyQuery, Expiring, FromVmQuery, NoteQuery, SchedulesQuery, Snapshot, SnapshotQuery, TimedSchedule, VmDisks,
+        CopyQuery, Expiring, FromVmQuery, NoteQuery, ScheduleQuery, SchedulesQuery, Snapshot, SnapshotQuery,
+        TimedSchedule, VmDisks,
     },
     template::TemplateVersion,
     vm::Vm,
@@ -215,17 +216,18 @@ pub(super) async fn list_schedules(
     Ok(Json(app.consensus.read(move |view| schedules::list(view, &caller.scope, now)).await?).into_response())
 }
 
-/// Set or end the schedule of a VM, or of all VMs with some labels.
-#[utoipa::path(put, path = "/api/v1/snapshot-schedules", tag = "disks", request_body = TimedSchedule,
+/// Set, change or end the schedule of a VM, or of all VMs with some labels.
+#[utoipa::path(put, path = "/api/v1/snapshot-schedules", tag = "disks", params(ScheduleQuery), request_body = TimedSchedule,
     responses((status = 200, body = TimedSchedule)))]
 pub(super) async fn set_schedule(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
     headers: HeaderMap,
+    Query(query): Query<ScheduleQuery>,
     KeyedJson { key, body }: KeyedJson<TimedSchedule>,
 ) -> Result<Response, Failure> {
     let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
-    let done = schedules::set(&app, &caller.author(key), vms.clone(), body).await?;
+    let done = schedules::set(&app, &caller.author(key), vms.clone(), body, query).await?;
     Ok(with_warning(
         retention::warning(&app, &caller, Some(vms), Kinds::Snapshots).await,
         changed(StatusCode::OK, done),

@@ -4,7 +4,7 @@ use super::schedule::{DAY_MS, HOUR_MS, Interval, ScheduleError, month_of};
 use crate::time::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
 const DAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 const MINUTE_MS: u64 = 60_000;
@@ -41,6 +41,23 @@ impl Times {
                 Err("days of the week need an interval of hours, one day, weeks or months")
             }
             _ => Ok(()),
+        }
+    }
+
+    pub(super) const fn on_all_days(self) -> Self {
+        Self { days: 0, ..self }
+    }
+
+    /// The longest time between two runs of this interval.
+    pub(super) fn longest_pause(self, every: Interval) -> Duration {
+        if self.days == 0 {
+            return every.length();
+        }
+        let left_out_from = |first: u64| (first..first + 7).take_while(|day| self.days >> (day % 7) & 1 == 0).count();
+        let left_out = (0..7).map(left_out_from).max().unwrap_or_default() as u64;
+        match every.unit {
+            0 | 1 => every.length() + Duration::from_hours(24 * left_out),
+            _ => every.length() - Duration::from_hours(24 * (6 - left_out)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! `backup schedule`: lists, sets and ends the schedules of backups.
 
 use super::super::{
-    retention::{expire_now, set_rule, tell_dropped, tell_next_run},
+    retention::{Dropped, agree_on, describe_change, expire_now, set_rule, tell_next_run},
     selection::labels,
 };
 use crate::{complete, context::Context, exit::Failure, output::Row as _};
@@ -9,11 +9,11 @@ use waifud_api::backup::{BackupSchedule, TimedBackupSchedule};
 use waifud_model::{
     labels::Label,
     name::{TargetName, VmName},
-    storage::{Interval, Keep, Times, describe},
+    storage::{Interval, Keep, Terms, Times},
 };
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("rule").args(["every", "at", "off", "now"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("rule").args(["every", "at", "no_at", "verify_at", "no_verify_at", "keep", "off", "now"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("when").multiple(true))]
 pub(crate) struct Args {
     /// The VM
@@ -32,16 +32,22 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME", requires = "covered")]
     target: Option<TargetName>,
     /// How often: 1h, 6h, 1d, 1w [default with --at: on each of its days]
-    #[arg(long, value_name = "TIME", group = "when", requires_all = ["keep", "covered"])]
+    #[arg(long, value_name = "TIME", group = "when", requires = "covered")]
     every: Option<Interval>,
     /// The time of day in the cluster's zone, perhaps with days: 03:00, "sat 22:30", "mon-fri 18:00"
-    #[arg(long, value_name = "[DAYS] HH:MM", group = "when", requires_all = ["keep", "covered"])]
+    #[arg(long, value_name = "[DAYS] HH:MM", group = "when", requires = "covered")]
     at: Option<Times>,
+    /// Run at no set time of day any more
+    #[arg(long, group = "when", requires = "covered", conflicts_with = "at")]
+    no_at: bool,
     /// When to verify the newest backup: "sun 05:00" [default: a week after the last time]
-    #[arg(long, value_name = "[DAYS] HH:MM", requires = "when")]
+    #[arg(long, value_name = "[DAYS] HH:MM", group = "when", requires = "covered")]
     verify_at: Option<Times>,
+    /// Verify a week after the last time again
+    #[arg(long, group = "when", requires = "covered", conflicts_with = "verify_at")]
+    no_verify_at: bool,
     /// Keep the newest backup of each of so many hours, days, weeks and months: 24h,7d,4w,6mo
-    #[arg(long, value_name = "RULE", requires = "when")]
+    #[arg(long, value_name = "RULE", requires = "covered")]
     keep: Option<Keep>,
     /// End the schedule; its backups stay, unless another schedule covers the VM
     #[arg(long, requires = "covered", conflicts_with_all = ["when", "keep"])]
@@ -53,41 +59,61 @@ pub(crate) struct Args {
 
 pub(super) async fn run(
     context: &Context,
-    Args { vm, label, all, cluster, target, every, at, verify_at, keep, off, now }: Args,
+    Args { vm, label, all, cluster, target, every, at, no_at, verify_at, no_verify_at, keep, off, now }: Args,
 ) -> Result<(), Failure> {
-    if keep.is_none() && !off && !now {
+    let is_change = !Terms { every, keep, at, verify_at }.is_empty() || no_at || no_verify_at;
+    if !is_change && !off && !now {
         return context.out.list(&context.value(context.client.timed_backup_schedules().await?));
     }
     let labels = (all || !label.is_empty()).then(|| labels(label)).transpose()?;
     let wanted = TimedBackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, next_at: None };
-    if keep.is_some() || off {
-        set(context, &wanted, now).await?;
+    if is_change {
+        change(context, &wanted, Dropped { at: no_at, verify_at: no_verify_at }, now).await?;
+    } else if off {
+        end(context, &wanted, now).await?;
     }
     let wanted = BackupSchedule { vm: wanted.vm, labels: wanted.labels, cluster, target: wanted.target, every, keep };
     if now { expire_now(context, context.client.expire_backups_now(&wanted), "backups").await } else { Ok(()) }
 }
 
-async fn set(context: &Context, wanted: &TimedBackupSchedule, now: bool) -> Result<(), Failure> {
-    let before = context.client.timed_backup_schedules().await?.value;
+async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Dropped, now: bool) -> Result<(), Failure> {
+    let mut wanted = wanted.clone();
+    if let Some(vm) = &mut wanted.vm {
+        // It may be an id.
+        *vm = context.client.vm(vm).await?.value.name;
+    }
+    if wanted.target.is_none()
+        && let [only] = context.client.backup_targets().await?.value.as_slice()
+    {
+        wanted.target = Some(only.name.clone());
+    }
+    let Some(target) = &wanted.target else {
+        // The cluster refuses it, and names its targets.
+        return set_rule(context, context.client.set_timed_backup_schedule(&wanted), now).await.map(drop);
+    };
+    let is_its_own = |one: &&TimedBackupSchedule| {
+        (&one.vm, &one.labels, &one.target) == (&wanted.vm, &wanted.labels, &wanted.target)
+    };
+    let old = context.client.timed_backup_schedules().await?.value.iter().find(is_its_own).map(|old| old.terms());
+    let new = agree_on(context, &format!("{} to {target}", wanted.name()), old, wanted.terms(), dropped).await?;
+    let Terms { every, keep, at, verify_at } = new;
+    let whole = TimedBackupSchedule { every, keep, at, verify_at, ..wanted.clone() };
+    set_rule(context, context.client.replace_backup_schedule(&whole), now).await?;
+    context.progress.done(&format!("{}: backups to {target}", wanted.name()), &describe_change(old, new));
+    let all = context.value(context.client.timed_backup_schedules().await?);
+    tell_next_run(context, at, all.iter().find(is_its_own).and_then(|listed| listed.next_at)).await?;
+    if !all.iter().any(|schedule| schedule.cluster) {
+        let when = at.map_or_else(|| "--every 1d".to_owned(), |at| format!("--at '{at}'"));
+        context
+            .hint(&format!("back up the cluster's state too: waifuctl backup schedule --cluster {when} --keep 7d,4w"));
+    }
+    Ok(())
+}
+
+async fn end(context: &Context, wanted: &TimedBackupSchedule, now: bool) -> Result<(), Failure> {
     let set = set_rule(context, context.client.set_timed_backup_schedule(wanted), now).await?;
     let target = set.target.as_ref().map(ToString::to_string).unwrap_or_default();
     let mut others = context.value(context.client.timed_backup_schedules().await?);
-    if let Some((every, keep)) = set.every.zip(set.keep) {
-        context.progress.done(&format!("{}: backups to {target}", set.name()), &describe(every, set.at, keep));
-        if let Some(old) = before.iter().find(|old| old.name() == set.name() && old.target == set.target) {
-            tell_dropped(context, "--at", old.at, set.at);
-            tell_dropped(context, "--verify-at", old.verify_at, set.verify_at);
-        }
-        let listed = others.iter().find(|other| TimedBackupSchedule { next_at: None, ..(*other).clone() } == set);
-        tell_next_run(context, set.at, listed.and_then(|listed| listed.next_at)).await?;
-        if !others.iter().any(|schedule| schedule.cluster) {
-            let when = set.at.map_or_else(|| "--every 1d".to_owned(), |at| format!("--at '{at}'"));
-            context.hint(&format!(
-                "back up the cluster's state too: waifuctl backup schedule --cluster {when} --keep 7d,4w"
-            ));
-        }
-        return Ok(());
-    }
     others.retain(|other| other.target == set.target && !other.cluster && !set.cluster);
     if let Some(vm) = &set.vm {
         let has = context.value(context.client.vm(vm).await?).labels;

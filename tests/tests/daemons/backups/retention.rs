@@ -88,7 +88,7 @@ async fn smaller_rules_wait(cluster: &Cluster) -> Result<()> {
     ctl(cluster, "backup schedule --all --every 1h --keep 1h")?;
     let ended = ctl(cluster, "backup schedule db --off")?;
     assert!(ended.contains("deletes 3 backups of db") && !ended.contains("its backups stay"), "{ended}");
-    assert!(ctl(cluster, "snapshot schedule db --every 1h --keep 2h")?.contains("deletes 2 snapshots of db"));
+    assert!(ctl(cluster, "snapshot schedule db --keep 2h --yes")?.contains("deletes 2 snapshots of db"));
     for noted in ["backups in nas: keep 1h", "snapshots: keep 2h"] {
         shows(cluster, "history db", &format!("{noted} takes effect in seven days")).await?;
     }

@@ -4,7 +4,7 @@ use super::{add_target, check_content, listed, with_vm};
 use crate::lines::{ctl, refused, shows};
 use anyhow::{Context as _, Result};
 use std::fs;
-use waifud_api::backup::Backup;
+use waifud_api::backup::{Backup, TimedBackupSchedule};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
     lab::{BackupTargets, Lab, ShiftedClock, program},
@@ -132,8 +132,29 @@ async fn backup_and_snapshot_come_at_their_minute() -> Result<()> {
     let backup = wait("the backup", async || listed(&cluster, 1).await.ok()?.pop()).await?;
     let late = [snapshot.created_at, backup.created_at].map(|at| at.0.0.checked_sub(minute * 60_000));
     assert!(late.iter().all(|late| late.is_some_and(|ms| ms < 60_000)), "they are not of their minute: {late:?}");
-    let (_, said) = crate::lines::attempt(&cluster, "backup schedule db --every 1d --keep 7d")?;
-    assert!(said.contains("no longer has --at"), "{said}");
+    second_schedule_ends_no_first(&cluster).await
+}
+
+/// `db` has daily schedules with a time of day, which keep `7d`.
+async fn second_schedule_ends_no_first(cluster: &Cluster) -> Result<()> {
+    for kind in ["backup", "snapshot"] {
+        let change = |options: &str| format!("{kind} schedule db {options}");
+        refused(cluster, &change("--every 1mo --at 04:00 --keep 7d,3mo"), "with one that protects less")?;
+        refused(cluster, &format!("{kind} schedule -l new=one --keep 7d"), "yet: give --keep, and --every or --at")?;
+        assert!(ctl(cluster, &change("--at 03:00"))?.contains("every 1d at 03:00, keep 7d; it replaces: every 1d at"));
+        assert!(ctl(cluster, &change("--keep 7d,3mo"))?.contains("every 1d at 03:00, keep 7d,3mo;"));
+        assert!(ctl(cluster, &change("--every 1w --yes"))?.contains("every 1w at 03:00, keep 7d,3mo;"));
+    }
+    ctl(cluster, "backup schedule db --verify-at 05:00")?;
+    let client = cluster.client(1);
+    let request = |every: &str| -> Result<_> {
+        Ok(TimedBackupSchedule { vm: Some("db".parse()?), every: Some(every.parse()?), ..Default::default() })
+    };
+    let rarer = client.set_timed_backup_schedule(&request("1mo")?).await;
+    assert!(rarer.is_err_and(|error| error.to_string().contains("would protect less")));
+    client.set_timed_backup_schedule(&request("1d")?).await?;
+    let dropped = ctl(cluster, "backup schedule db --no-at")?;
+    assert!(dropped.contains("every 1d, keep 7d,3mo, verify at 05:00; it replaces: every 1d at 03:00,"), "{dropped}");
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use waifud_model::{
     labels::Labels,
     name::{NodeName, TargetName, VmName},
     size::ByteSize,
-    storage::{Interval, Keep, Times},
+    storage::{Interval, Keep, Terms, Times},
 };
 
 /// A restic repository for backups, without its secrets.
@@ -75,7 +75,7 @@ pub struct BackupTargetQuery {
     pub read_only: Option<bool>,
 }
 
-/// A schedule of backups into one target. A request without `every` and `keep` ends it.
+/// A schedule of backups into one target. A request without an interval, a rule and times ends it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = BackupSchedule)]
@@ -115,6 +115,12 @@ pub struct TimedBackupSchedule {
     /// Its next run. A request cannot change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_at: Option<Time>,
+}
+
+impl TimedBackupSchedule {
+    pub const fn terms(&self) -> Terms {
+        Terms { every: self.every, keep: self.keep, at: self.at, verify_at: self.verify_at }
+    }
 }
 
 /// A [`TimedBackupSchedule`] without its times, as programs for version 0.3 build it.

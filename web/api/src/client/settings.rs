@@ -35,6 +35,19 @@ impl Client {
         self.put_json(paths::SCHEDULES.to_owned(), schedule).await
     }
 
+    /// Puts a schedule of snapshots in the place of the present one, even if it protects less.
+    pub async fn replace_schedule(&self, schedule: &TimedSchedule) -> Result<Answer<TimedSchedule>, ClientError> {
+        self.put_json(format!("{}?replace=true", paths::SCHEDULES), schedule).await
+    }
+
+    /// The same for backups.
+    pub async fn replace_backup_schedule(
+        &self,
+        schedule: &TimedBackupSchedule,
+    ) -> Result<Answer<TimedBackupSchedule>, ClientError> {
+        self.put_json(format!("{}?replace=true", paths::BACKUP_SCHEDULES), schedule).await
+    }
+
     pub async fn timed_backup_schedules(&self) -> Result<Answer<Vec<TimedBackupSchedule>>, ClientError> {
         self.get(format!("{}?times=true", paths::BACKUP_SCHEDULES)).await
     }

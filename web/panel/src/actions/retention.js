@@ -1,5 +1,6 @@
 // Saving a schedule of snapshots or backups. The cluster delays a smaller retention rule by seven days.
-import { hooks, send } from "../api/client.js";
+import { hooks, read, send } from "../api/client.js";
+import { everyText, isSameSchedule } from "../logic/backups.js";
 import { CLOCK_TIME } from "../logic/splits.js";
 
 /** @param {string} name @param {string} label @param {string | undefined} value @param {string} hint @returns {Field} */
@@ -18,15 +19,30 @@ export const AT_ONCE = {
 };
 
 /**
+ * A form that adds a schedule has not shown the one that it would replace.
+ * @param {string} path @param {Api.BackupSchedule} wanted its `vm` is a name
+ */
+export async function refuseSecond(path, wanted) {
+  /** @type {Api.BackupSchedule[]} */
+  const all = await read(`${path}?times=true`);
+  const old = all.find((schedule) => isSameSchedule(schedule, wanted));
+  if (!old) return;
+  throw new Error(
+    `there is a schedule for this already: every ${everyText(old)}, keeping ${old.keep}. Choose “Edit…” in its row. One rule can keep several rhythms, such as 7d,4w,12mo`,
+  );
+}
+
+/**
+ * Saves a whole schedule.
  * @param {"/snapshot-schedules" | "/backup-schedules"} path
  * @param {Api.BackupSchedule} schedule its `vm` is an id @param {string} now the value of `AT_ONCE`
  */
 export async function saveSchedule(path, schedule, now) {
   const vmId = schedule.vm;
-  if (!now) return send("PUT", path, schedule, { vmId });
+  if (!now) return send("PUT", `${path}?replace=true`, schedule, { vmId });
   // The warning about the delay is true only if the second request fails.
   let warning = "";
-  await send("PUT", path, schedule, { vmId, onWarning: (text) => (warning = text) });
+  await send("PUT", `${path}?replace=true`, schedule, { vmId, onWarning: (text) => (warning = text) });
   await send("POST", `${path}/now`, schedule, { vmId }).catch((error) => {
     if (warning) hooks.warned(warning, vmId, `PUT ${path}`);
     throw error;

@@ -1,7 +1,7 @@
 // The dialog for a schedule of snapshots.
 import { LABELS_HINT, labelsText, parseLabels } from "../logic/labels.js";
 import { ask } from "../ui/dialog.js";
-import { AT_ONCE, atField, saveSchedule } from "./retention.js";
+import { AT_ONCE, atField, refuseSecond, saveSchedule } from "./retention.js";
 
 /** @param {Vm | undefined} vm without one, the schedule is for labels @param {Api.Schedule | undefined} own */
 export function askForSchedule(vm, own) {
@@ -23,13 +23,14 @@ export function askForSchedule(vm, own) {
         name: "keep",
         label: "Keep",
         value: own?.keep ?? "7d",
-        hint: "24h,7d keeps one for each of the last 24 hours and 7 days.",
+        hint: "6h,7d keeps one for each of the last 6 hours and 7 days.",
       },
       AT_ONCE,
     ],
     submit: "Save the schedule",
-    run({ every, keep, at, now, labels = "" }) {
+    async run({ every, keep, at, now, labels = "" }) {
       const target = vm ? { vm: vm.id } : { labels: own?.labels ?? parseLabels(labels) };
+      if (!vm && !own) await refuseSecond("/snapshot-schedules", target);
       return saveSchedule(
         "/snapshot-schedules",
         { ...target, every: every || undefined, keep: keep || undefined, at: ((every || keep) && at) || undefined },

@@ -63,6 +63,13 @@ export function scheduleSubject({ vm, labels = {}, cluster }) {
   return vm ?? (Object.keys(labels).length ? `VMs with ${labelsText(labels, ", ")}` : "All VMs");
 }
 
+/** Whether two schedules are for the same VMs and target. @param {Api.BackupSchedule} one @param {Api.BackupSchedule} other */
+export function isSameSchedule(one, other) {
+  const key = (/** @type {Api.BackupSchedule} */ { vm, labels = {}, cluster = false, target }) =>
+    JSON.stringify([vm, Object.entries(labels).sort(), cluster, target]);
+  return key(one) === key(other);
+}
+
 /** @param {Api.BackupSchedule} schedule @param {Vm} vm */
 export function covers({ vm: name, labels = {}, cluster }, vm) {
   if (cluster) return false;

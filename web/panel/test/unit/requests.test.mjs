@@ -1,7 +1,7 @@
 // The headers and warnings of requests, with a fake `fetch`.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { saveSchedule } from "../../src/actions/retention.js";
+import { refuseSecond, saveSchedule } from "../../src/actions/retention.js";
 import { hooks, read, send } from "../../src/api/client.js";
 
 /** Records requests and shown warnings. Every PUT and DELETE gets a warning. */
@@ -32,8 +32,17 @@ test("the id in a path is also sent as a header", async () => {
   ]);
 });
 
+test("adding a schedule never replaces one", async () => {
+  const daily = { cluster: false, labels: { a: "1", b: "2" }, target: "nas", every: "1d", at: "03:00", keep: "7d" };
+  globalThis.fetch = async () => new Response(JSON.stringify([daily]));
+  const add = (wanted) => refuseSecond("/backup-schedules", { target: "nas", ...wanted });
+  await assert.rejects(add({ labels: { b: "2", a: "1" } }), /already: every 1d at 03:00, keeping 7d/);
+  await add({ labels: { a: "1" } });
+  await add({ labels: daily.labels, target: "cloud" });
+});
+
 test("a schedule's delay is shown unless it was skipped", async () => {
-  const put = "PUT /backup-schedules ec2a";
+  const put = "PUT /backup-schedules?replace=true ec2a";
   const post = "POST /backup-schedules/now ec2a";
   const save = (now) => saveSchedule("/backup-schedules", { vm: "ec2a" }, now);
   let log = record();

@@ -3,7 +3,7 @@
 use super::{commit, target};
 use crate::{
     app::App,
-    ops::vm_change,
+    ops::{schedules::Timetable, vm_change},
     problem::Failure,
     request::{lookup::look_up_newest, vm_ref::VmRef},
     view,
@@ -12,6 +12,7 @@ use http::HeaderMap;
 use waifud_api::{
     backup as wire,
     backup::{BackupTargetSet, MailSettings, NotifySettings},
+    snapshot::ScheduleQuery,
 };
 use waifud_control::{
     error::ControlError,
@@ -154,22 +155,24 @@ pub(crate) async fn set_schedule(
     author: &Author,
     (vms, target): (Option<ScheduleTarget>, TargetName),
     request: wire::TimedBackupSchedule,
+    query: ScheduleQuery,
 ) -> Result<Done<wire::TimedBackupSchedule>, Failure> {
     let all = app.consensus.read(|view| view.all_schedules()).await?;
-    let old = all.backups.iter().find(|old| old.vms == vms && old.target == target).and_then(|old| old.at);
-    let rule = crate::ops::schedules::rule_of(app, request.every, request.keep, (request.at, old))?;
-    let (every, verify_at) = (rule.map(|(every, ..)| every), request.verify_at);
-    let shown = wire::TimedBackupSchedule { target: Some(target.clone()), every, next_at: None, ..request };
-    let command = match rule {
-        Some((every, keep, at)) => {
+    let old = all.backups.iter().find(|old| old.vms == vms && old.target == target);
+    let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: old.verify_at });
+    let new = Timetable::after(app, old, request.terms(), query)?;
+    let shown = wire::TimedBackupSchedule {
+        target: Some(target.clone()),
+        every: new.map(|new| new.every),
+        keep: new.map(|new| new.keep),
+        next_at: None,
+        ..request
+    };
+    let command = match new {
+        Some(Timetable { every, keep, at, verify_at }) => {
             BackupCommand::SetSchedule(BackupSchedule { vms, target, every, keep, at, verify_at })
         }
-        None if verify_at.is_none() => BackupCommand::DeleteSchedule { vms, target },
-        None => {
-            return Err(
-                ControlError::Field { field: "verify_at", why: "give it with a whole schedule".to_owned() }.into()
-            );
-        }
+        None => BackupCommand::DeleteSchedule { vms, target },
     };
     Ok(commit(app, author, command).await?.map(|()| shown))
 }

@@ -420,7 +420,7 @@ impl User {
             false => schedule["labels"] = json!({ "env": "prod" }),
         }
         let path = self.any(&SCHEDULES)?;
-        self.command(&format!("PUT {path}"), &schedule, Repeat).map(drop)
+        self.command(&format!("PUT {path}?replace=true"), &schedule, Repeat).map(drop)
     }
 
     fn change_label(&mut self, id: VmId) -> Result<()> {

@@ -7,7 +7,7 @@ import { LABELS_HINT } from "../../logic/labels.js";
 import { store, vmIdOf } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
-import { AT_ONCE, atField, saveSchedule, timeField } from "../retention.js";
+import { AT_ONCE, atField, refuseSecond, saveSchedule, timeField } from "../retention.js";
 import { targetField, whyNoTarget, whyNot } from "./rights-and-fields.js";
 
 /** @param {Api.BackupSchedule} schedule @param {string} now */
@@ -57,11 +57,13 @@ export function addSchedule(targets, vm) {
   const run = () =>
     ask({
       title: vm ? `Schedule backups of ${vm.name}` : "Schedule backups",
-      text: "An existing schedule for the same VMs and target is replaced.",
       fields: [...(vm ? [] : subjectFields()), targetField(targets ?? []), ...ruleFields({})],
       submit: "Save the schedule",
-      run: ({ target, now, ...values }) =>
-        put({ ...(vm ? { vm: vm.id } : scheduleFor(values)), target, ...ruleOf(values) }, now),
+      async run({ target, now, ...values }) {
+        const subject = { ...(vm ? { vm: vm.name } : scheduleFor(values)), target };
+        await refuseSecond("/backup-schedules", subject);
+        return put({ ...subject, vm: vm?.id, ...ruleOf(values) }, now);
+      },
     });
   return { label: "Add a schedule…", reason: whyNot("operator") || whyNoTarget(targets), run };
 }
