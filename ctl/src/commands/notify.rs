@@ -10,7 +10,7 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl notify show")]
     Show,
-    /// Set or remove the webhook, ntfy, the mail or the heartbeat
+    /// Set or remove the webhook, ntfy, the mail or the heartbeat; what is not given stays as it is
     #[command(before_help = "Examples:
   waifuctl notify set --webhook https://chat.example.com/hooks/abc
   waifuctl notify set --ntfy https://ntfy.example.com/rack --heartbeat https://checks.example.com/ping/abc
@@ -49,14 +49,14 @@ pub(crate) struct Set {
     /// Address that gets a mail
     #[arg(long, value_name = "ADDRESS", requires = "mail_server")]
     mail_to: Option<String>,
-    /// The sender [default: the same address]
-    #[arg(long, value_name = "ADDRESS", requires = "mail_to")]
+    /// The sender [default: the present one, or the same address]
+    #[arg(long, value_name = "ADDRESS", requires = "mail_server")]
     mail_from: Option<String>,
     /// smtp://HOST, smtp+starttls://USER:PASSWORD@HOST or smtps://USER:PASSWORD@HOST; - reads it from stdin
-    #[arg(long, value_name = "URL", requires = "mail_to")]
+    #[arg(long, value_name = "URL")]
     mail_server: Option<String>,
     /// Send no mail
-    #[arg(long, conflicts_with = "mail_to")]
+    #[arg(long, conflicts_with_all = ["mail_to", "mail_from", "mail_server"])]
     no_mail: bool,
     /// The word with which subjects begin, to tell this cluster from others; '' is the default, waifud
     #[arg(long)]
@@ -80,9 +80,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             name,
         }) => {
             let url = |given: String| if is_stdin(Path::new(&given)) { secret::from_stdin() } else { Ok(given) };
-            let mail = mail_to.zip(mail_server.map(url).transpose()?);
-            let mail =
-                mail.map(|(to, server)| MailSettings { server, from: mail_from.unwrap_or_else(|| to.clone()), to });
+            let old = context.client.notify().await?.value;
+            let mail = match mail_server {
+                Some(server) => Some(mail_after(old.mail.as_ref(), url(server)?, mail_from, mail_to)?),
+                None => None,
+            };
             let wanted = NotifySettings {
                 name,
                 webhook: webhook.map(url).transpose()?.or(no_webhook.then(String::new)),
@@ -91,6 +93,24 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 mail: mail.or(no_mail.then(MailSettings::default)),
             };
             show(context, &context.value(wait::accepted(context.client.set_notify(&wanted)).await?))?;
+            let ways = [
+                ("webhook", &old.webhook, &wanted.webhook),
+                ("topic", &old.ntfy, &wanted.ntfy),
+                ("heartbeat", &old.heartbeat, &wanted.heartbeat),
+            ];
+            for (way, old, new) in ways {
+                if let (Some(old), Some(new)) = (old, new)
+                    && !new.is_empty()
+                {
+                    context.hint(&format!("there is one {way}, so this replaces the one at {old}"));
+                }
+            }
+            if let (Some(old), Some(new)) = (&old.mail, &wanted.mail)
+                && !new.server.is_empty()
+                && old.to != new.to
+            {
+                context.hint(&format!("there is one recipient, so {} gets no more mail", old.to));
+            }
             context.hint("try it: waifuctl notify test");
             Ok(())
         }
@@ -100,6 +120,19 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             Ok(())
         }
     }
+}
+
+/// A sender that was the same as the recipient follows it.
+fn mail_after(
+    old: Option<&MailSettings>,
+    server: String,
+    from: Option<String>,
+    to: Option<String>,
+) -> Result<MailSettings, Failure> {
+    let to = to.or(old.map(|old| old.to.clone()));
+    let to = to.ok_or_else(|| Failure::Usage("no mail is set yet, so give --mail-to too".to_owned()))?;
+    let own_sender = old.filter(|old| old.from != old.to).map(|old| old.from.clone());
+    Ok(MailSettings { server, from: from.or(own_sender).unwrap_or_else(|| to.clone()), to })
 }
 
 fn show(context: &Context, settings: &NotifySettings) -> Result<(), Failure> {

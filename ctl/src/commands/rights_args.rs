@@ -5,8 +5,14 @@ use crate::{exit::Failure, typed::size};
 use std::collections::BTreeMap;
 use waifud_api::token::LimitedTokenCreate;
 use waifud_model::{
-    expiry::Life, firewall::Outside, forward::Grant, hardware::VlanSet, labels::Label, name::DeviceName,
-    size::ByteSize, token::Role,
+    expiry::Life,
+    firewall::Outside,
+    forward::Grant,
+    hardware::VlanSet,
+    labels::{Label, Labels},
+    name::DeviceName,
+    size::ByteSize,
+    token::Role,
 };
 
 /// What the holder of a token with a scope may use.
@@ -84,4 +90,74 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
         max_memory: limits.max_memory,
         max_disk: limits.max_disk,
     })
+}
+
+/// The `old` rights, changed by the options that are given.
+pub(super) fn changed_rights(
+    old: &LimitedTokenCreate,
+    role: Option<RoleArg>,
+    scope: Vec<Label>,
+    limits: Limits,
+) -> Result<LimitedTokenCreate, Failure> {
+    let (names_bridges, names_outside, names_life) =
+        (!limits.bridge.is_empty(), limits.outside.is_some(), limits.max_life.is_some());
+    let named = rights(role.unwrap_or(RoleArg::Viewer), scope, limits)?;
+    let mut new = old.clone();
+    if role.is_some() {
+        new.role = named.role;
+    }
+    if names_bridges {
+        new.bridges = named.bridges;
+        new.vlans = named.vlans;
+    }
+    if !named.devices.is_empty() {
+        new.devices = named.devices;
+    }
+    if !named.forwards.is_empty() {
+        new.forwards = named.forwards;
+    }
+    if names_outside {
+        new.outside = named.outside;
+    }
+    if names_life {
+        new.max_life = named.max_life;
+    }
+    new.scope = named.scope.or(new.scope);
+    new.max_vms = named.max_vms.or(new.max_vms);
+    new.max_cpus = named.max_cpus.or(new.max_cpus);
+    new.max_memory = named.max_memory.or(new.max_memory);
+    new.max_disk = named.max_disk.or(new.max_disk);
+    Ok(new)
+}
+
+/// The options in which the `new` rights allow more than the `old` ones.
+pub(super) fn widened(old: &LimitedTokenCreate, new: &LimitedTokenCreate) -> Vec<String> {
+    fn is_raised<T: Ord>(old: Option<T>, new: Option<T>) -> bool {
+        old.is_some_and(|old| new.is_none_or(|new| new > old))
+    }
+    fn has_more<T: PartialEq>(old: &[T], new: &[T]) -> bool {
+        new.iter().any(|one| !old.contains(one))
+    }
+    let has_more_vlans = new
+        .vlans
+        .iter()
+        .any(|(bridge, vlans)| old.vlans.get(bridge).is_none_or(|allowed| vlans.first_outside(allowed).is_some()));
+    // Without a scope, all bridges, devices and ports were allowed.
+    let had_scope = old.scope.is_some();
+    let options = [
+        ("--role", new.role > old.role),
+        ("--bridge", had_scope && (has_more(&old.bridges, &new.bridges) || has_more_vlans)),
+        ("--device", had_scope && has_more(&old.devices, &new.devices)),
+        ("--forward", had_scope && has_more(&old.forwards, &new.forwards)),
+        ("--outside", new.outside < old.outside),
+        ("--max-life", is_raised(old.max_life, new.max_life)),
+        ("--max-vms", is_raised(old.max_vms, new.max_vms)),
+        ("--max-cpus", is_raised(old.max_cpus, new.max_cpus)),
+        ("--max-memory", is_raised(old.max_memory, new.max_memory)),
+        ("--max-disk", is_raised(old.max_disk, new.max_disk)),
+    ];
+    let has = |key: &str, value: &str| new.scope.iter().flat_map(Labels::iter).any(|label| label == (key, value));
+    let lost = old.scope.iter().flat_map(Labels::iter).filter(|(key, value)| !has(key, value));
+    let lost = lost.map(|(key, value)| format!("--scope without {key}={value}"));
+    lost.chain(options.into_iter().filter(|(_, is_wider)| *is_wider).map(|(option, _)| option.to_owned())).collect()
 }

@@ -1,6 +1,6 @@
 //! `cluster sso`: the provider of single sign-on, and the rules for its groups.
 
-use super::rights_args::{Limits, RoleArg, rights};
+use super::rights_args::{Limits, RoleArg, changed_rights, rights, widened};
 use crate::{
     confirm,
     context::Context,
@@ -14,10 +14,7 @@ use crate::{
     wait,
 };
 use std::{path::PathBuf, time::Duration};
-use waifud_api::{
-    sso::{Sso, SsoChanged, SsoMap, SsoUpdate},
-    token::LimitedTokenCreate,
-};
+use waifud_api::sso::{Sso, SsoChanged, SsoMap, SsoUpdate};
 use waifud_model::{expiry::Life, labels::Label};
 
 #[derive(Debug, clap::Subcommand)]
@@ -32,28 +29,34 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl cluster sso show")]
     Show,
-    /// Give the people of a group rights, or replace those that they have
+    /// Give the people of a group rights, or change those that they have; what is not given stays as it is
     ///
     /// A person gets the rights of the first rule whose group they are in. Without one, they have no access. Sessions get the new
     /// rights of their rule at once.
     #[command(before_help = "Examples:
   waifuctl cluster sso map admins --role admin
   waifuctl cluster sso map web-team --role operator --scope team=web --max-memory 32G
+  waifuctl cluster sso map web-team --max-vms 10          # only adds this limit
   waifuctl cluster sso map web-team --position 1          # only moves its rule")]
+    // The limits need a scope, which the rule may have already. The cluster checks that.
+    #[command(mut_args = |arg| arg.requires(clap::builder::Resettable::<clap::Id>::Reset))]
     Map {
         /// The group, exactly as the provider writes it
         group: String,
         /// What its people may do
-        #[arg(long, value_enum, required_unless_present = "position")]
+        #[arg(long, value_enum, required_if_eq("replace", "true"))]
         role: Option<RoleArg>,
         /// Limit them to VMs with this label, as a token with a scope [default: all VMs]
-        #[arg(long, value_name = "KEY=VALUE", requires = "role")]
+        #[arg(long, value_name = "KEY=VALUE")]
         scope: Vec<Label>,
         #[command(flatten)]
         limits: Limits,
         /// The rule's place, from 1 [default: its present one, or the last]
         #[arg(long, value_name = "NUMBER")]
         position: Option<u32>,
+        /// Drop the scope and the limits that are not given
+        #[arg(long)]
+        replace: bool,
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
@@ -151,17 +154,21 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let answer = wait::accepted(client.set_sso(&args.update()?, dry_run)).await?;
             (answer, dry_run, "the provider has passed the test".to_owned(), "ended")
         }
-        Command::Map { group, role, scope, limits, position, dry_run } => {
+        Command::Map { group, role, scope, limits, position, replace, dry_run } => {
             let rules = context.value(client.sso().await?).rules;
             let old = rules.into_iter().find(|rule| rule.group == group.trim()).map(|rule| rule.rights);
-            let new = role.map(|role| rights(role, scope, limits)).transpose()?;
-            let lost = old.as_ref().zip(new.as_ref()).map(|(old, new)| lost_limits(old, new)).unwrap_or_default();
-            if !lost.is_empty() && !dry_run {
-                let question = format!("The new rule for {} has no {lost}. Replace the old one?", printable(&group));
+            let new = match (old.as_ref().filter(|_| !replace), role) {
+                (Some(old), _) => changed_rights(old, role, scope, limits)?,
+                (None, Some(role)) => rights(role, scope, limits)?,
+                (None, None) => return Err(Failure::Usage(format!("there is no rule for {group} yet; give --role"))),
+            };
+            let wider = old.map(|old| widened(&old, &new)).unwrap_or_default().join(", ");
+            if !wider.is_empty() && !dry_run {
+                let question =
+                    format!("{} has a rule already, and would be allowed more: {wider}. Change it?", printable(&group));
                 confirm::agree(context, &question).await?;
             }
-            let missing = || Failure::Usage(format!("there is no rule for {group} yet; give --role"));
-            let rule = SsoMap { rights: new.or(old).ok_or_else(missing)?, group, position };
+            let rule = SsoMap { rights: new, group, position };
             let answer = wait::accepted(client.map_group(&rule, dry_run)).await?;
             (answer, dry_run, format!("{} has the role {}", rule.group, rule.rights.role), "with new rights")
         }
@@ -190,25 +197,6 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
         ));
     }
     Ok(())
-}
-
-/// The options that have restricted a rule, and that its replacement lacks.
-fn lost_limits(old: &LimitedTokenCreate, new: &LimitedTokenCreate) -> String {
-    let restrictions = |rights: &LimitedTokenCreate| {
-        [
-            ("--outside", !rights.outside.is_all()),
-            ("--max-life", rights.max_life.is_some()),
-            ("--max-vms", rights.max_vms.is_some()),
-            ("--max-cpus", rights.max_cpus.is_some()),
-            ("--max-memory", rights.max_memory.is_some()),
-            ("--max-disk", rights.max_disk.is_some()),
-        ]
-    };
-    let both = restrictions(old).into_iter().zip(restrictions(new));
-    let limits = both.filter(|(old, new)| old.1 && !new.1).map(|(old, _)| old.0.to_owned());
-    let labels = old.scope.iter().flat_map(|scope| scope.iter());
-    let labels = labels.filter(|(key, _)| new.scope.as_ref().is_none_or(|scope| scope.get(key).is_none()));
-    Vec::from_iter(labels.map(|(key, value)| format!("--scope {key}={value}")).chain(limits)).join(", ")
 }
 
 fn show(context: &Context, whole: &impl serde::Serialize, sso: &Sso) -> Result<(), Failure> {

@@ -52,11 +52,17 @@ async fn groups_gain_no_rights_unnoticed() -> Result<()> {
     prepare(&cluster, &targets)?;
     ctl(&cluster, "cluster sso map admins --role admin")?;
     ctl(&cluster, "cluster sso map web --role operator --scope team=web --max-vms 3")?;
-    refused(&cluster, "cluster sso map web --role operator --position 1", "has no --scope team=web, --max-vms")?;
+    refused(&cluster, "cluster sso map web --role operator --replace", "--scope without team=web, --max-vms")?;
+    refused(&cluster, "cluster sso map web --max-vms 4", "allowed more: --max-vms.")?;
+    refused(&cluster, "cluster sso map web --scope team=db", "allowed more: --scope without team=web.")?;
+    refused(&cluster, "cluster sso map others --role operator --max-vms 4", "scope")?;
+    assert!(ctl(&cluster, "cluster sso map web --role viewer")?.contains("web\tviewer\tteam=web\tvms=3"));
+    refused(&cluster, "cluster sso map web --role operator", "allowed more: --role.")?;
+    ctl(&cluster, "cluster sso map web --role operator --yes")?;
     let moved = ctl(&cluster, "cluster sso map web --position 1")?;
     assert!(moved.contains("1\tweb\toperator\tteam=web\tvms=3"), "{moved}");
     ctl(&cluster, "cluster sso map web --role operator --scope team=web --scope site=a --max-vms 3")?;
-    refused(&cluster, "cluster sso map web --role operator --scope team=web --max-vms 3", "has no --scope site=a.")?;
+    refused(&cluster, "cluster sso map web --role operator --scope team=web --max-vms 3", "without site=a.")?;
 
     ctl(&cluster, "backup create --cluster")?;
     ctl(&cluster, "cluster sso unmap admins")?;

@@ -3,7 +3,7 @@
 use crate::{
     app::App,
     auth::roles::{Operator, Viewer},
-    ops::answer::{changed, gone},
+    ops::answer::{changed, gone, with_warning},
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -32,7 +32,7 @@ pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, 
     Ok(Json(entries.collect::<Vec<_>>()).into_response())
 }
 
-/// Add or replace an entry of the cluster's own catalog.
+/// Add an entry to the cluster's own catalog, or change one. The fields that are left out then stay as they are.
 #[utoipa::path(put, path = "/api/v1/catalog/{name}", tag = "templates", operation_id = "set_catalog_entry",
     params(("name" = String, Path)), request_body = CatalogEntrySet,
     responses((status = 200, body = CatalogEntry)))]
@@ -42,7 +42,8 @@ pub(super) async fn set(
     Path(name): Path<TemplateName>,
     KeyedJson { key, body }: KeyedJson<CatalogEntrySet>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, change::set_entry(&app, &caller.author(key), name, body).await?))
+    let (done, warning) = change::set_entry(&app, &caller.author(key), name, body).await?;
+    Ok(with_warning(warning, changed(StatusCode::OK, done)))
 }
 
 /// Delete the cluster's own entries with this name. Templates stay.

@@ -36,22 +36,36 @@ pub async fn configure(
     Ok(done.map(|()| shown))
 }
 
+/// What a request leaves out stays as the cluster's own entry has it. Also returns a warning that names a URL which it replaces.
 pub async fn set_entry(
     control: &Control,
     author: &Author,
     name: TemplateName,
     request: CatalogEntrySet,
-) -> Result<Done<wire::CatalogEntry>, ControlError> {
-    let system = request.system().or(GuestSystem::of_names(name.as_str(), &request.url));
-    let arch = system.arch.unwrap_or(catalog::own_arch(control).await?);
-    let location = Location { url: request.url, sums: request.sums, sha256: request.sha256 };
+) -> Result<(Done<wire::CatalogEntry>, Option<String>), ControlError> {
+    let (named, guessed) = (request.system(), GuestSystem::of_names(name.as_str(), &request.url));
+    let arch = named.arch.or(guessed.arch).unwrap_or(catalog::own_arch(control).await?);
+    // Another node may have added it a moment ago.
+    control.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
+    let all = control.consensus.read(|view| view.catalog()).await?;
+    let old = all.into_iter().find(|old| old.name == name && old.arch == arch);
+    let replaced = old.as_ref().map(|old| &old.location.url).filter(|url| **url != request.url);
+    let warning = replaced.map(|url| format!("{name} was in the catalog already, and no longer stands for {url}"));
+    let mut location = Location { url: request.url, sums: request.sums, sha256: request.sha256 };
+    let (mut title, mut system) = (request.title, named);
+    if let Some(old) = old {
+        if location.sums.is_none() && location.sha256.is_none() {
+            location = Location { url: location.url, ..old.location };
+        }
+        title = title.or(Some(old.title));
+        system = system.or(old.system);
+    }
     location::check_entry(&location).map_err(|why| ControlError::Field { field: "url", why: why.to_owned() })?;
-    let system = GuestSystem { arch: Some(arch), ..system };
-    let entry =
-        CatalogEntry { name, arch, title: request.title.unwrap_or_default(), location, system, least_disk: None };
+    let system = GuestSystem { arch: Some(arch), ..system.or(guessed) };
+    let entry = CatalogEntry { name, arch, title: title.unwrap_or_default(), location, system, least_disk: None };
     let done = run(control, author, TemplateCommand::SetCatalogEntry(Box::new(entry.clone()))).await?;
     let nodes = control.consensus.read(|view| view.hosts()).await?;
-    Ok(done.map(|()| catalog::show(entry, catalog::CLUSTER, &nodes)))
+    Ok((done.map(|()| catalog::show(entry, catalog::CLUSTER, &nodes)), warning))
 }
 
 pub async fn delete_entry(control: &Control, author: &Author, name: TemplateName) -> Result<Done<()>, ControlError> {

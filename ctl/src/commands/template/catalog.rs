@@ -29,7 +29,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Add an entry for the whole cluster, or replace one
+    /// Add an entry for the whole cluster, or change one; what is not given then stays as it is
     #[command(before_help = "Examples:
   waifuctl template catalog add golden --url https://…/golden.qcow2 --sums SHA256SUMS --user admin")]
     Add {
@@ -98,7 +98,7 @@ async fn check(context: &Context, entries: Vec<CatalogEntry>) -> Result<(), Fail
         count => Err(Failure::ended(
             Exit::Failed,
             format!("{count} of {} entries failed", rows.len()),
-            "waifuctl template catalog add replaces an entry",
+            "waifuctl template catalog add changes an entry",
         )),
     }
 }
