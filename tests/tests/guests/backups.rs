@@ -33,7 +33,7 @@ async fn guest_continues_on_another_node_after_its_own_died() -> Result<()> {
     merged(&cluster, &guest, 4).await?;
     write(&cluster, &guest, 1, 'b')?;
     ctl(&cluster, 3, &["backup", "create", "db"])?;
-    ctl(&cluster, 1, &["backup", "schedule", "db", "--off"])?;
+    ctl(&cluster, 1, &["backup", "schedule", "db", "--off", "--yes"])?;
     write(&cluster, &guest, 2, 'c')?;
     merged(&cluster, &guest, 2).await?;
 

@@ -4,8 +4,11 @@ use super::super::{
     retention::{Dropped, agree_on, describe_change, expire_now, set_rule, tell_next_run},
     selection::labels,
 };
-use crate::{complete, context::Context, exit::Failure, output::Row as _};
-use waifud_api::backup::{BackupSchedule, TimedBackupSchedule};
+use crate::{complete, confirm, context::Context, exit::Failure, output::Row as _};
+use waifud_api::{
+    backup::{BackupSchedule, TimedBackupSchedule},
+    vm::Vm,
+};
 use waifud_model::{
     labels::Label,
     name::{TargetName, VmName},
@@ -68,15 +71,16 @@ pub(super) async fn run(
     let labels = (all || !label.is_empty()).then(|| labels(label)).transpose()?;
     let wanted = TimedBackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, next_at: None };
     if is_change {
-        change(context, &wanted, Dropped { at: no_at, verify_at: no_verify_at }, now).await?;
+        change(context, &in_full(context, &wanted).await?, Dropped { at: no_at, verify_at: no_verify_at }, now).await?;
     } else if off {
-        end(context, &wanted, now).await?;
+        end(context, &in_full(context, &wanted).await?, now).await?;
     }
     let wanted = BackupSchedule { vm: wanted.vm, labels: wanted.labels, cluster, target: wanted.target, every, keep };
     if now { expire_now(context, context.client.expire_backups_now(&wanted), "backups").await } else { Ok(()) }
 }
 
-async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Dropped, now: bool) -> Result<(), Failure> {
+/// With the name of its VM and its target, as the list has them.
+async fn in_full(context: &Context, wanted: &TimedBackupSchedule) -> Result<TimedBackupSchedule, Failure> {
     let mut wanted = wanted.clone();
     if let Some(vm) = &mut wanted.vm {
         // It may be an id.
@@ -87,14 +91,26 @@ async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Droppe
     {
         wanted.target = Some(only.name.clone());
     }
+    Ok(wanted)
+}
+
+fn is_same(one: &TimedBackupSchedule, other: &TimedBackupSchedule) -> bool {
+    (&one.vm, &one.labels, &one.target) == (&other.vm, &other.labels, &other.target)
+}
+
+fn covers(schedule: &TimedBackupSchedule, vm: &Vm) -> bool {
+    schedule.vm.as_ref() == Some(&vm.name)
+        || schedule.labels.as_ref().is_some_and(|labels| vm.labels.contains_all(labels))
+}
+
+async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Dropped, now: bool) -> Result<(), Failure> {
     let Some(target) = &wanted.target else {
         // The cluster refuses it, and names its targets.
-        return set_rule(context, context.client.set_timed_backup_schedule(&wanted), now).await.map(drop);
+        return set_rule(context, context.client.set_timed_backup_schedule(wanted), now).await.map(drop);
     };
-    let is_its_own = |one: &&TimedBackupSchedule| {
-        (&one.vm, &one.labels, &one.target) == (&wanted.vm, &wanted.labels, &wanted.target)
-    };
-    let old = context.client.timed_backup_schedules().await?.value.iter().find(is_its_own).map(|old| old.terms());
+    let is_its_own = |one: &&TimedBackupSchedule| is_same(one, wanted);
+    let old =
+        context.client.timed_backup_schedules().await?.value.iter().find(is_its_own).map(TimedBackupSchedule::terms);
     let new = agree_on(context, &format!("{} to {target}", wanted.name()), old, wanted.terms(), dropped).await?;
     let Terms { every, keep, at, verify_at } = new;
     let whole = TimedBackupSchedule { every, keep, at, verify_at, ..wanted.clone() };
@@ -110,7 +126,24 @@ async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Droppe
     Ok(())
 }
 
+/// Asks if something has no schedule into any target without this one.
+async fn agree_to_end(context: &Context, wanted: &TimedBackupSchedule) -> Result<(), Failure> {
+    let all = context.client.timed_backup_schedules().await?.value;
+    let (own, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| is_same(one, wanted));
+    let Some(own) = own.first() else { return Ok(()) };
+    let mut vms = context.client.vms(&Default::default()).await?.value;
+    vms.retain(|vm| covers(own, vm) && !others.iter().any(|other| covers(other, vm)));
+    let whose = match vms.as_slice() {
+        [] if own.cluster && !others.iter().any(|other| other.cluster) => "the cluster's state".to_owned(),
+        [] => return Ok(()),
+        [vm] => vm.name.to_string(),
+        [vm, more @ ..] => format!("{} and {} more", vm.name, more.len()),
+    };
+    confirm::agree(context, &format!("This is the last schedule that backs up {whose}. End it?")).await
+}
+
 async fn end(context: &Context, wanted: &TimedBackupSchedule, now: bool) -> Result<(), Failure> {
+    agree_to_end(context, wanted).await?;
     let set = set_rule(context, context.client.set_timed_backup_schedule(wanted), now).await?;
     let target = set.target.as_ref().map(ToString::to_string).unwrap_or_default();
     let mut others = context.value(context.client.timed_backup_schedules().await?);

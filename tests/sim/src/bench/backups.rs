@@ -100,7 +100,7 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     }
     let stock = restic("backup --stdin")?;
     let changed = timed(&mut cluster, vm, 2).await?;
-    backup(&cluster, &["schedule", "db", "--off"])?;
+    backup(&cluster, &["schedule", "db", "--off", "--yes"])?;
     quiet(&cluster, vm, 1).await?;
     // A merge of a stopped VM's files goes through the page cache.
     cluster.host(1).exec("dd", [&format!("if={first}"), "iflag=nocache", "count=0"])?;

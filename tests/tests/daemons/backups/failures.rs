@@ -59,7 +59,8 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
         wait("a verified backup", async || newest(&cluster).await.ok().filter(|backup| backup.verified_at.is_some()))
             .await?;
     assert!(!ctl(&cluster, "backup status")?.contains("is full"));
-    ctl(&cluster, "backup schedule db --off")?;
+    refused(&cluster, "backup schedule db --off", "the last schedule that backs up db.")?;
+    ctl(&cluster, "backup schedule db --off --yes")?;
 
     let flip = "import sys; f = open(sys.argv[1], 'r+b'); f.seek(3 << 20); bit = f.read(1)[0] ^ 1; f.seek(3 << 20); f.write(bytes([bit]))";
     cluster.host(2).exec("python3", ["-c", flip, &largest_pack(&cluster, &dir)?])?;

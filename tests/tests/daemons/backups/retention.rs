@@ -134,7 +134,7 @@ async fn kept_backup_is_marked_in_its_target(cluster: &Cluster, targets: &Backup
 
 /// The older of two deleted VMs with one name comes back with its schedule, although its template is gone.
 async fn undelete_takes_an_id(cluster: &Cluster) -> Result<()> {
-    ctl(cluster, "backup schedule --all --off")?;
+    ctl(cluster, "backup schedule --all --off --yes")?;
     let first = cluster.client(1).vm(&"db".parse()?).await?.value.id;
     ctl(cluster, "delete db --yes")?;
     ctl(cluster, "create -t disk -n db -m 64M -d 1G -N n2 --no-start")?;

@@ -93,6 +93,6 @@ fn schedule_during_a_move_that_loses_the_quorum(user: &mut User, id: VmId) -> Re
 impl User {
     pub(super) fn schedule_backups(&mut self, id: VmId) -> Result<()> {
         let schedule = json!({ "vm": self.vm(id)?.shown.name, "every": "1h", "keep": "4h" });
-        self.insist("PUT backup-schedules", &schedule).map(drop)
+        self.insist("PUT backup-schedules?replace=true", &schedule).map(drop)
     }
 }
