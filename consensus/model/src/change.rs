@@ -323,9 +323,11 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
             return bad(field, format!("{rate} given; from 64K to 100G in a second, in whole KiB"));
         }
     }
-    for (field, count, most) in
-        [("devices", hardware.devices.len(), DEVICES_MAX), ("start_after", spec.start_after.len(), AFTER_MAX)]
-    {
+    for (field, count, most) in [
+        ("devices", hardware.devices.len(), DEVICES_MAX),
+        ("start_after", spec.start_after.len(), AFTER_MAX),
+        ("backup_without", spec.backup_without.len(), DEVICES_MAX),
+    ] {
         if count > most {
             return bad(field, format!("{count} given; at most {most}"));
         }

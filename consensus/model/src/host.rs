@@ -138,6 +138,13 @@ impl Host {
         spec.hardware.devices.iter().filter_map(|name| self.devices.get_key_value(name))
     }
 
+    /// The devices of a VM whose data no backup has, unless its owner has accepted that.
+    pub fn not_backed_up(&self, spec: &VmSpec) -> Vec<DeviceName> {
+        let with_data =
+            self.devices_of(spec).filter(|(_, source)| matches!(source, DeviceSource::Disk(_) | DeviceSource::Dir(_)));
+        with_data.map(|(name, _)| name.clone()).filter(|name| !spec.backup_without.contains(name)).collect()
+    }
+
     /// All that this node lacks for a VM. Whether its devices are free is another question.
     pub fn misfits(&self, spec: &VmSpec) -> Vec<Misfit> {
         let hardware = &spec.hardware;

@@ -211,6 +211,7 @@ fn of_backup_command(command: &BackupCommand) -> u32 {
         BackupCommand::Sync { found, .. } => highest(found.iter().map(of_backup)),
         BackupCommand::Restore(restore) => of_new_vm(&restore.create),
         BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_) => THIRD,
+        BackupCommand::Requested(_) => FIFTH,
         BackupCommand::ConfirmSheet(_)
         | BackupCommand::RemoveTarget(_)
         | BackupCommand::DeleteSchedule { .. }

@@ -339,6 +339,16 @@ fn commands_of_the_third_level_keep_their_bytes() {
 }
 
 #[test]
+fn commands_of_the_fifth_level_keep_their_bytes() {
+    let change = Box::new(VmChange { backup_without: "media".parse().ok(), ..VmChange::default() });
+    let commands =
+        [Command::Backup(BackupCommand::Requested(id(1))), Command::ChangeVm { vm: vm_id(0), change, expect: None }];
+    assert!(commands.iter().all(|command| command.level() == 5));
+    let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");
+    expect_test::expect_file!["golden/fifth-backups.txt"].assert_eq(&lines.concat());
+}
+
+#[test]
 fn restore_respects_what_happened_to_the_present_vm_while_it_ran() {
     let mut bench = bench();
     let command = Command::Backup(restore(&record(&bench, 0), 1, 1, Some(0)));

@@ -190,6 +190,7 @@ pub(crate) fn vm_change() -> VmChange {
         boot_order: None,
         start_after: None,
         max_loss: None,
+        backup_without: None,
         outside: None,
         expiry: Default::default(),
         os: None,

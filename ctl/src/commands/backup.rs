@@ -341,6 +341,7 @@ async fn list(context: &Context, words: &[VmWord], labels: &[Label]) -> Result<(
         (Coverage::None, "no backup"),
         (Coverage::Overdue, "no recent backup"),
         (Coverage::Unproven, "no verified backup"),
+        (Coverage::Partial, "backups leave out devices of"),
     ];
     for (state, words) in gaps {
         let with_gap = all.iter().filter(|status| status.state == state.as_str());

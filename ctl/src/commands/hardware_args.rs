@@ -53,6 +53,9 @@ pub(crate) struct HardwareArgs {
     /// Devices from waifuctl device list; list all that the VM should have, or '' for none
     #[arg(long, value_name = "DEVICE,…", group = "what")]
     device: Vec<Names<DeviceName>>,
+    /// Devices whose data its backups may leave out without being partial; list all, or '' for none
+    #[arg(long, value_name = "DEVICE,…", group = "what")]
+    backup_without: Vec<Names<DeviceName>>,
     /// VMs that must be up before it starts, for at most five minutes; list all, or '' for none
     #[arg(long, value_name = "VM,…", group = "what")]
     start_after: Vec<Names<VmName>>,
@@ -89,6 +92,7 @@ impl From<HardwareArgs> for VmUpdate {
             disk_iops,
             net_rate,
             device,
+            backup_without,
             start_after,
         } = args;
         let (devices, start_after) = (joined(&device), joined(&start_after));
@@ -106,6 +110,7 @@ impl From<HardwareArgs> for VmUpdate {
             disk_iops,
             net_rate,
             devices,
+            backup_without: joined(&backup_without),
             start_after,
             ..Self::default()
         }

@@ -15,7 +15,9 @@ async fn name_devices(context: &Context, name: &VmName) -> Result<(), Failure> {
     let vm = context.client.vm(name).await?.value;
     if !vm.hardware.devices.is_empty() {
         let mut devices = context.client.node(&vm.node).await?.value.devices;
-        devices.retain(|device| device.has_data() && vm.hardware.devices.contains(&device.name));
+        devices.retain(|device| {
+            device.has_data() && vm.hardware.devices.contains(&device.name) && !vm.backup_without.contains(&device.name)
+        });
         for device in devices {
             context.hint(&format!("warning: it leaves out the device {} of {name}, {}", device.name, device.source));
         }

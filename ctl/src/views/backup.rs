@@ -119,6 +119,8 @@ impl Row for BackupStatus {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
+        let devices = Vec::from_iter(self.left_out.iter().map(ToString::to_string)).join(", ");
+        let left_out = (!devices.is_empty()).then(|| format!("its backups leave out {devices}"));
         let tone = if self.state == Coverage::Ok.as_str() { Tone::Good } else { Tone::Warn };
         vec![
             self.name().into(),
@@ -128,7 +130,7 @@ impl Row for BackupStatus {
             style.since(self.newest.as_ref().map(|newest| newest.created_at)).into(),
             style.since(self.verified_at).into(),
             style.since(self.booted_at).into(),
-            Cell::or_dash(self.lost.as_ref().or(self.failure.as_ref())),
+            Cell::or_dash([&self.lost, &self.failure, &self.unreachable, &left_out].into_iter().flatten().next()),
             Cell::or_dash(self.next_at.map(|at| style.until(at))),
         ]
     }
@@ -162,7 +164,7 @@ impl Row for BackupTarget {
                 None if self.read_only => "read-only".into(),
                 None => style.since(self.pruned_at).into(),
             },
-            Cell::or_dash(self.problem.as_ref()),
+            Cell::or_dash(self.unreachable.as_ref().or(self.problem.as_ref())),
         ]
     }
 

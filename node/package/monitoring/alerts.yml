@@ -98,7 +98,7 @@ groups:
 
       - alert: WaifudBackupOverdue
         expr: >-
-          waifud_vm_backup_state{scheduled="true", state!="ok"} == 1
+          waifud_vm_backup_state{scheduled="true", state!~"ok|partial"} == 1
           or waifud_cluster_backup_state{scheduled="true", state!="ok"} == 1
         for: 6h
         labels:

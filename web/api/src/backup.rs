@@ -17,7 +17,7 @@ use waifud_model::{
     backup::Damage,
     digest::Sha256,
     ids::VmId,
-    name::{DiskName, NodeName, PoolName, TargetName, VmName},
+    name::{DeviceName, DiskName, NodeName, PoolName, TargetName, VmName},
     size::ByteSize,
     storage::Interval,
 };
@@ -116,8 +116,8 @@ pub struct BackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub node: Option<NodeName>,
-    /// `ok`; `none` without a backup; `overdue` if the newest one is too old; `unproven` if none was verified lately.
-    /// Newer servers may add values.
+    /// `ok`; `none` without a backup; `overdue` if the newest one is too old; `unproven` if none was verified lately;
+    /// `partial` if nothing else is wrong, but something is `left_out`. Newer servers may add values.
     pub state: String,
     /// The shortest interval of its schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -141,6 +141,13 @@ pub struct BackupStatus {
     /// Why the last attempt for a target failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// Says so if the answering node cannot use the target of the newest backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable: Option<String>,
+    /// The disks and directories of its host that the VM has and its backups lack, except those in its `backup_without`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub left_out: Vec<DeviceName>,
     /// Why the VM may need a restore: its node is silent, a pool of it is unavailable, it has failed, or the cluster does
     /// not have it. Absent if it has a replica that is newer than its backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]

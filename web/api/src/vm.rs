@@ -297,6 +297,7 @@ pub(crate) mod tests {
             created_at: Time(Timestamp(1_760_000_000_000)),
             start_after: Default::default(),
             max_loss: Default::default(),
+            backup_without: Default::default(),
             outside: Default::default(),
             expires_at: None,
             expiry_waits: false,

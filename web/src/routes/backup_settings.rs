@@ -36,7 +36,12 @@ use waifud_model::name::TargetName;
 #[utoipa::path(get, path = "/api/v1/backup-targets", tag = "backups", operation_id = "list_backup_targets",
     responses((status = 200, body = Vec<BackupTarget>)))]
 pub(super) async fn targets(_: WholeViewer, State(app): State<App>) -> Result<Response, Failure> {
-    Ok(Json(app.consensus.read(view::backup::targets).await?).into_response())
+    let mut all = app.consensus.read(view::backup::targets).await?;
+    let mut unreached = view::backup_status::unreached(&app).await?;
+    for target in &mut all {
+        target.unreachable = unreached.remove(&target.name).map(|why| format!("{} cannot use it: {why}", app.name));
+    }
+    Ok(Json(all).into_response())
 }
 
 /// Add a target, or change how it is reached. An empty location gets a new repository; the backups in an existing one are

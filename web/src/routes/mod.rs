@@ -78,7 +78,6 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
         .routes(routes!(snapshots::expire_now))
         .routes(routes!(backup_settings::expire_now))
-        .routes(routes!(backups::keep))
         .routes(routes!(backups::list))
         .routes(routes!(backups::status))
         .routes(routes!(backup_settings::targets))
@@ -202,6 +201,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(backups::restore))
         .routes(routes!(backups::directory))
         .routes(routes!(backups::file))
+        .routes(routes!(backups::keep))
         .routes(routes!(backup_settings::prune))
         .routes(routes!(backup_settings::test_notify))
         .layer((

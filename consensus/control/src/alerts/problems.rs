@@ -366,7 +366,8 @@ impl Examination<'_> {
             status.newest.is_none() && status.failure.is_none() && status.next_at.is_some_and(|at| at.0 > self.now)
         };
         let is_overdue = status.is_some_and(|status| {
-            status.every.is_some() && status.state != Coverage::Ok.as_str() && !awaits_first(status)
+            let is_recent = [Coverage::Ok, Coverage::Partial].iter().any(|state| status.state == state.as_str());
+            status.every.is_some() && !is_recent && !awaits_first(status)
         });
         let subject = format!("{of} has no recent, verified backup");
         let body = match status.and_then(|status| status.failure.as_ref()) {

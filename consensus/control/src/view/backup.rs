@@ -123,6 +123,7 @@ pub fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadError> {
             pruning: pruning.claim.and_then(|node| nodes.get(&node).cloned()),
             pruned_at: pruning.pruned_at.map(Into::into),
             problem: pruning.problem,
+            unreachable: None,
             freed: None,
         }
     };

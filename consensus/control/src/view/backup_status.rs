@@ -1,9 +1,6 @@
 //! How well backups cover each VM, for `backup status`, the metrics and the doctor.
 
-use super::{
-    backup::{guests, shown},
-    vm::node_names,
-};
+use super::backup::{guests, shown};
 use crate::{
     Control,
     error::ControlError,
@@ -16,7 +13,7 @@ use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     backup::{self, Backup, Coverage, FailedBackup},
     ids::{NodeId, VmId},
-    name::{NodeName, PoolName},
+    name::{PoolName, TargetName},
     node::Node,
     observed::VmState,
     scope::Scope,
@@ -29,14 +26,15 @@ use waifud_model::{
 struct Context {
     schedules: Schedules,
     failures: BTreeMap<Option<VmId>, FailedBackup>,
-    nodes: BTreeMap<NodeId, NodeName>,
+    nodes: BTreeMap<NodeId, Node>,
     now: Timestamp,
 }
 
 impl Context {
     fn read(view: &View<'_>, now: Timestamp) -> Result<Self, ReadError> {
         let failures = view.failed_backups()?.into_iter().map(|failure| (failure.vm, failure)).collect();
-        Ok(Self { schedules: view.all_schedules()?, failures, nodes: node_names(view)?, now })
+        let nodes = view.nodes()?.into_iter().map(|node| (node.id, node)).collect();
+        Ok(Self { schedules: view.all_schedules()?, failures, nodes, now })
     }
 
     /// The status of a VM, or of the cluster's state.
@@ -50,10 +48,13 @@ impl Context {
         let doubtful = backups.iter().filter(|backup| backup.foreign || !backup.is_usable());
         let doubtful: Vec<_> = doubtful.map(|backup| shown(backup.clone(), vm)).collect();
         let failure = self.failures.get(&vm.map(|vm| vm.id));
+        let node = vm.and_then(|vm| self.nodes.get(&vm.node));
+        let left_out = vm.zip(node).map(|(vm, node)| node.host.not_backed_up(&vm.spec)).unwrap_or_default();
+        let best = if left_out.is_empty() { Coverage::Ok } else { Coverage::Partial };
         BackupStatus {
             vm: vm.map(|vm| vm.name.clone()),
-            node: vm.and_then(|vm| self.nodes.get(&vm.node).cloned()),
-            state: backup::coverage(backups, rule.as_ref(), self.now, zones()).as_str().to_owned(),
+            node: node.map(|node| node.name.clone()),
+            state: backup::coverage(backups, rule.as_ref(), self.now, zones()).min(best).as_str().to_owned(),
             every: rule.map(|rule| rule.every),
             next_at: next.map(Into::into),
             passed_over: newest.as_ref().and_then(|newest| newest.passed_over(doubtful.iter())),
@@ -61,6 +62,8 @@ impl Context {
             verified_at: own().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
             booted_at: own().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
             failure: failure.map(|failure| format!("{}: {}", failure.target, failure.why)),
+            unreachable: None,
+            left_out,
             lost: None,
         }
     }
@@ -168,20 +171,23 @@ pub async fn own(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
     Ok(control.consensus.read(read).await?)
 }
 
-/// The records may vouch for a backup whose repository is gone. A witness does not try the targets.
-pub async fn mark_unreached(control: &Control, all: &mut [BackupStatus]) -> Result<(), ControlError> {
+/// The targets that this node cannot use, and why. A witness does not try them.
+pub async fn unreached(control: &Control) -> Result<BTreeMap<TargetName, String>, ControlError> {
     let targets = control.consensus.read(|view| view.backup_targets()).await?;
     let reached = futures::future::join_all(targets.iter().map(|target| control.backups.reach(target))).await;
-    for (target, _) in targets.iter().zip(reached).filter(|(_, reached)| matches!(reached, Some(Err(_)))) {
-        for status in
-            all.iter_mut().filter(|status| status.newest.as_ref().is_some_and(|newest| newest.target == target.name))
-        {
-            status.failure.get_or_insert_with(|| {
-                format!("{} cannot use the target {}; see waifuctl doctor", control.name, target.name)
-            });
-            if status.state == Coverage::Ok.as_str() {
-                Coverage::Unproven.as_str().clone_into(&mut status.state);
-            }
+    Ok(targets.into_iter().zip(reached).filter_map(|(target, reached)| Some((target.name, reached?.err()?))).collect())
+}
+
+/// The records may vouch for a backup whose repository is gone.
+pub async fn mark_unreached(control: &Control, all: &mut [BackupStatus]) -> Result<(), ControlError> {
+    let unreached = unreached(control).await?;
+    for status in all {
+        let Some(newest) = status.newest.as_ref().filter(|newest| unreached.contains_key(&newest.target)) else {
+            continue;
+        };
+        status.unreachable = Some(format!("{} cannot use the target {}", control.name, newest.target));
+        if [Coverage::Ok, Coverage::Partial].iter().any(|state| status.state == state.as_str()) {
+            Coverage::Unproven.as_str().clone_into(&mut status.state);
         }
     }
     Ok(())

@@ -75,6 +75,8 @@ pub enum BackupCommand {
     BeginHistory(u64, Timestamp),
     /// A node has told people of these. Since feature level 3.
     ChangeAlerts(Vec<AlertChange>),
+    /// Records who has asked for a backup that is complete; changes nothing else. Since feature level 5.
+    Requested(Sha256),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +126,7 @@ impl BackupCommand {
             Self::Keep(_) => "keep_backup",
             Self::BeginHistory(..) => "begin_history",
             Self::ChangeAlerts(_) => "change_alerts",
+            Self::Requested(_) => "request_backup",
         }
     }
 }

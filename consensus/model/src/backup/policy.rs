@@ -25,6 +25,8 @@ pub enum Coverage {
     Overdue,
     /// No backup was verified in the last two weeks.
     Unproven,
+    /// Its backups are recent and verified, but leave out disks or directories of its host.
+    Partial,
     /// It has a recent backup, and a verified one.
     Ok,
 }
@@ -36,6 +38,7 @@ impl Coverage {
             Self::None => "none",
             Self::Overdue => "overdue",
             Self::Unproven => "unproven",
+            Self::Partial => "partial",
             Self::Ok => "ok",
         }
     }

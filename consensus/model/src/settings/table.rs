@@ -83,6 +83,14 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::outside",
                     omitted: "waifud_model::firewall::Outside::is_all", since: $crate::level::FOURTH,
                 }
+                /// Names of devices, separated by commas, whose data is saved in another way or not needed. Backups leave out
+                /// all disks and directories of the host; for any that is not named here, their state is `partial`.
+                backup_without {
+                    type: $crate::name::Names<$crate::name::DeviceName>, json: String,
+                    default: Default::default(), takes: AtOnce, scoped: Free,
+                    missing: "waifud_model::settings::default::backup_without",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::FIFTH,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {

@@ -60,6 +60,14 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
             let backup = of_caller(work, *id)?;
             event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", event_text(&backup))))
         }
+        BackupCommand::Requested(id) => {
+            let backup = of_caller(work, *id)?;
+            event(
+                work,
+                &backup,
+                Changes::none().set("backup", format_args!("{}: made on request", event_text(&backup))),
+            )
+        }
         BackupCommand::Restore(request) => restore(work, request),
         BackupCommand::ChangeAlerts(changes) => settings::change_alerts(work, changes),
         BackupCommand::BeginHistory(history, at) => settings::begin_history(work, *history, *at),

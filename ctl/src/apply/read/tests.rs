@@ -49,6 +49,7 @@ fn null_clears_only_what_can_be_empty() {
         "spread",
         "start_after",
         "devices",
+        "backup_without",
         "vlans",
         "macs",
         "time_zone",

@@ -101,7 +101,7 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 format!("Remove {name} and its schedules? Its backups stay, but only its recovery sheet opens them.");
             confirm::agree(context, &question).await?;
             context.value(wait::accepted(context.client.remove_backup_target(&name)).await?);
-            context.progress.done(&format!("{name} is removed"), "its repository is unchanged");
+            context.progress.done(&format!("{name} is removed"), "its backups stay in the repository");
             Ok(())
         }
     }
@@ -138,6 +138,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
         ca: server_ca.as_deref().map(read_text).transpose()?.or(known.ca),
     };
     let is_on_sheet = given.as_ref() == Some(&access);
+    let old = context.client.backup_targets().await?.value.into_iter().find(|old| old.name == name);
     let phase = context.progress.phase(&format!("opening {}", access.location));
     let set = BackupTargetSet { access, rate };
     let target = if given.is_some() || read_only.is_some() {
@@ -154,6 +155,9 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
         ));
     }
     phase.done(&format!("{name} is a backup target"), &content(&target));
+    if let Some(old) = old.filter(|old| old.location != target.location) {
+        context.hint(&format!("this location replaces {}", old.location));
+    }
     if target.location.starts_with('/') && context.client.nodes().await?.value.len() > 1 {
         context.hint("every node needs this directory at the same path; waifuctl doctor checks that");
     }

@@ -128,6 +128,13 @@ impl Backend for Directory {
                 self.root.display()
             )));
         }
+        let lacks_parent = |this: &Self| Ok(this.root.parent().is_some_and(|parent| !parent.is_dir()));
+        if self.run("read", lacks_parent).await? {
+            return Err(BackupError::Location(format!(
+                "the directory above {} does not exist; check the path, and mount its file system or create that directory",
+                self.root.display()
+            )));
+        }
         self.run("create", |this| {
             if let Some(parent) = this.root.parent().filter(|_| !this.root.is_dir()) {
                 files::private_dir(&this.root)?;

@@ -71,7 +71,7 @@ fn suite(access: &Access) {
 #[test]
 fn suite_passes_in_a_directory() {
     let dir = tempfile::tempdir().unwrap();
-    suite(&access(dir.path().join("new/repository")));
+    suite(&access(dir.path().join("repository")));
 }
 
 #[test]

@@ -8,6 +8,7 @@ pub(crate) mod older_state;
 mod quorum;
 mod retention;
 mod schedules;
+mod truth;
 
 use super::{lines::ctl, support::with_template};
 use anyhow::{Context as _, Result, ensure};

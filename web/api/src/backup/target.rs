@@ -43,6 +43,9 @@ pub struct BackupTarget {
     /// Why that failed the last time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// In the list: why the answering node cannot use it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable: Option<String>,
     /// In the answer to a prune: the bytes that it has freed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]

@@ -1,14 +1,16 @@
 // Saving a schedule of snapshots or backups. The cluster delays a smaller retention rule by seven days.
 import { hooks, read, send } from "../api/client.js";
-import { everyText, isSameSchedule } from "../logic/backups.js";
+import { everyText, inZone, isSameSchedule } from "../logic/backups.js";
 import { CLOCK_TIME } from "../logic/splits.js";
 
 /** @param {string} name @param {string} label @param {string | undefined} value @param {string} hint @returns {Field} */
 export const timeField = (name, label, value, hint) => ({ name, label, value, hint, split: CLOCK_TIME });
 
-/** @param {string | undefined} value */
-export const atField = (value) =>
-  timeField("at", "At", value, "Optional. In the cluster's time zone, which is set on the page Nodes.");
+/** It names the cluster's zone if that can be read. @param {string | undefined} value */
+export async function atField(value) {
+  const settings = await read("/cluster/settings").catch(() => undefined);
+  return timeField("at", "At", value, `Optional. The time of day${inZone(settings)}. The page Nodes sets the zone.`);
+}
 
 /** @type {Field} */
 export const AT_ONCE = {
@@ -28,7 +30,7 @@ export async function refuseSecond(path, wanted) {
   const old = all.find((schedule) => isSameSchedule(schedule, wanted));
   if (!old) return;
   throw new Error(
-    `there is a schedule for this already: every ${everyText(old)}, keeping ${old.keep}. Choose “Edit…” in its row. One rule can keep several rhythms, such as 7d,4w,12mo`,
+    `there is a schedule for this already: every ${everyText(old)}, keeping ${old.keep}. Edit that one instead. One rule can keep several rhythms, such as 7d,4w,12mo`,
   );
 }
 

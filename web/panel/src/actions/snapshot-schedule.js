@@ -4,7 +4,7 @@ import { ask } from "../ui/dialog.js";
 import { AT_ONCE, atField, refuseSecond, saveSchedule } from "./retention.js";
 
 /** @param {Vm | undefined} vm without one, the schedule is for labels @param {Api.Schedule | undefined} own */
-export function askForSchedule(vm, own) {
+export async function askForSchedule(vm, own) {
   /** @type {Field} */
   const labels = {
     name: "labels",
@@ -18,7 +18,7 @@ export function askForSchedule(vm, own) {
     fields: [
       ...(vm || own ? [] : [labels]),
       { name: "every", label: "Take one every", value: own?.every ?? "1d", hint: "For example 1h, 1d or 1w." },
-      atField(own?.at),
+      await atField(own?.at),
       {
         name: "keep",
         label: "Keep",
@@ -30,7 +30,7 @@ export function askForSchedule(vm, own) {
     submit: "Save the schedule",
     async run({ every, keep, at, now, labels = "" }) {
       const target = vm ? { vm: vm.id } : { labels: own?.labels ?? parseLabels(labels) };
-      if (!vm && !own) await refuseSecond("/snapshot-schedules", target);
+      if (!own) await refuseSecond("/snapshot-schedules", vm ? { vm: vm.name } : target);
       return saveSchedule(
         "/snapshot-schedules",
         { ...target, every: every || undefined, keep: keep || undefined, at: ((every || keep) && at) || undefined },

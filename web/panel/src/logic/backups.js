@@ -6,6 +6,7 @@ import { labelsText } from "./labels.js";
 /** @type {Record<string, Piece>} */
 const STATES = {
   ok: { shape: "running", text: "Fine" },
+  partial: { shape: "warn", text: "Partial" },
   unproven: { shape: "warn", text: "Not verified" },
   overdue: { shape: "warn", text: "Overdue" },
   none: { shape: "off", text: "No backup" },
@@ -31,9 +32,18 @@ export function madeAt({ created_at }, now) {
 }
 
 /** @param {Api.BackupStatus} status @returns {Piece} */
-export function lastResult({ state, failure }) {
+export function lastResult({ state, failure, unreachable }) {
   if (failure) return { shape: "failed", text: "Failed" };
+  if (unreachable) return { shape: "warn", text: "Target unreachable" };
   return STATES[state] ?? { shape: "silent", text: word(state) };
+}
+
+/** What is wrong with its backups, as sentences. @param {Api.BackupStatus} status */
+export function troubleText({ failure, unreachable, left_out = [] }) {
+  const leftOut = `Backups leave out ${left_out.join(", ")}. If that is intended, say so in the VM's settings, under “Back up without”.`;
+  return [failure && sentence(failure), unreachable && `${unreachable}.`, left_out.length && leftOut]
+    .filter(Boolean)
+    .join(" ");
 }
 
 /** @param {Api.BackupStatus} status */
@@ -49,6 +59,9 @@ export function proofText({ verified_at, booted_at }, now) {
 
 /** "1d at 03:00". @param {{every?: string, at?: string}} schedule */
 export const everyText = ({ every, at }) => (at ? `${every} at ${at}` : every);
+
+/** Follows a time of day of a schedule. @param {Api.ClusterSettings | undefined} settings */
+export const inZone = (settings) => ` in ${settings ? settings.time_zone || "UTC" : "the cluster's time zone"}`;
 
 /** In the browser's time zone. @param {{next_at?: string}} schedule @param {number} now */
 export function nextRun({ next_at }, now) {

@@ -24,7 +24,7 @@ function ofPresent(statuses, vms) {
 }
 
 /**
- * One finding for all failed backups, and one for all overdue ones.
+ * One finding for each kind of trouble.
  * @param {readonly Api.BackupStatus[]} statuses @param {readonly Vm[]} vms @returns {import("./findings.js").Finding[]}
  */
 export function backupFindings(statuses, vms) {
@@ -37,6 +37,15 @@ export function backupFindings(statuses, vms) {
   if (failed.length) {
     const text = `${failed.length > 1 ? "The first reason: " : ""}${sentence(failed[0].failure ?? "")}`;
     found.push({ level: "bad", title: ["The last backup failed for ", named(failed)], text, link });
+  }
+  for (const why of new Set(present.flatMap(({ unreachable }) => unreachable ?? []))) {
+    const text = "Until it is back, the backups in it cannot be restored there, and new ones may fail.";
+    found.push({ level: "bad", title: [why], text, link });
+  }
+  const partial = present.filter(({ newest, left_out }) => newest && left_out?.length);
+  if (partial.length) {
+    const text = "A restore would not bring back the data of the host's disks and directories.";
+    found.push({ level: "warn", title: ["Backups leave out devices of ", named(partial)], text, link });
   }
   if (overdue.length) {
     const text = "A restore would lose everything that has changed since the last backup.";
@@ -56,7 +65,7 @@ export function coverageSummary(statuses, targets, vms) {
   if (targets?.length === 0) return [["Nothing is backed up. ", { text: "Set up backups", href: "/backups" }]];
   const all = ofPresent(statuses, vms).filter(({ vm }) => vm);
   if (!all.length) return [];
-  const recent = all.filter(({ state }) => state === "ok" || state === "unproven").length;
+  const recent = all.filter(({ state }) => ["ok", "partial", "unproven"].includes(state)).length;
   const none = all.filter(({ state }) => state === "none");
   return [
     `${recent} of ${count(all.length, "VM")} ${recent === 1 ? "has" : "have"} a recent backup.`,

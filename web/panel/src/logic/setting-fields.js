@@ -93,6 +93,10 @@ export const GROUPS = {
       "Name them on their node's page first.",
       ({ nodes }) => ({ split: listOf(nodes.flatMap(({ devices = [] }) => devices.map(({ name }) => name))) }),
     ],
+    backup_without: [
+      "Backups never have the host's disks and directories. Name those whose data you save in another way.",
+      ({ nodes }) => ({ split: listOf(nodes.flatMap(({ devices = [] }) => devices.map(({ name }) => name))) }),
+    ],
     disk_bus: ["virtio is the fastest. The others are for systems without its driver."],
     card_model: ["virtio is the fastest. The others are for systems without its driver."],
     multiqueue: ["For its virtio cards and disks."],

@@ -37,6 +37,7 @@ const LABELS = {
   protected: "Protect it from deletion",
   pool: "Pool of the root disk",
   max_loss: "Lose at most",
+  backup_without: "Back up without",
   outside: "It may reach",
 };
 

@@ -31,6 +31,21 @@ test("many VMs with the same trouble are one finding", () => {
   assert.equal(found[0].text, "It is full.");
 });
 
+test("a missing target and left-out devices are no failed backups", () => {
+  const unreachable = "n1 cannot use the target nas";
+  const statuses = [
+    { state: "unproven", unreachable },
+    { vm: "db", state: "unproven", unreachable },
+    { vm: "plex", state: "partial", newest: {}, left_out: ["media"] },
+  ];
+  const titles = backupFindings(statuses, vmsOf(statuses)).map(({ title }) => plain(title));
+  assert.deepEqual(titles, [unreachable, "Backups leave out devices of plex"]);
+  assert.deepEqual(
+    statuses.map((status) => lastResult(status).text),
+    ["Target unreachable", "Target unreachable", "Partial"],
+  );
+});
+
 test("the summary is one hint without a target", () => {
   const statuses = [{ state: "none" }, ...many("none", 2), ...many("unproven", 1), ...many("ok", 1)];
   const summary = (targets) => coverageSummary(statuses, targets, vmsOf(statuses)).map(plain);

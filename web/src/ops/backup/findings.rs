@@ -123,6 +123,15 @@ fn coverage(all: &[BackupStatus]) -> Vec<Finding> {
         let seen = format!("no backup was verified in the last two weeks: {names}");
         found.push(warning(seen, "damage in the target would go unnoticed", "waifuctl backup verify VM"));
     }
+    let devices = |status: &BackupStatus| Vec::from_iter(status.left_out.iter().map(ToString::to_string)).join(",");
+    let partial = all.iter().filter(|status| status.newest.is_some() && !status.left_out.is_empty());
+    if let Some(names) = listed(partial.map(|status| format!("{} ({})", name(status), devices(status)))) {
+        found.push(warning(
+            format!("backups leave out disks or directories of the host: {names}"),
+            "a restore does not bring their data back",
+            "save that data in another way, then: waifuctl set VM --backup-without DEVICE,…",
+        ));
+    }
     if let Some(why) = all.iter().find_map(|status| status.failure.as_ref())
         && let Some(names) = listed(all.iter().filter(|status| status.failure.is_some()).map(name))
     {

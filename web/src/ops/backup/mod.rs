@@ -78,6 +78,12 @@ pub(crate) async fn create(
     name: Option<TargetName>,
 ) -> Result<(Done<wire::Backup>, Option<String>), Failure> {
     let (backup, is_recorded) = app.backups.create(vm, &target(app, name).await?, caller.actor.clone()).await?;
+    // The record is a command of the node, which the audit log leaves out.
+    let author = Author::once(app, caller.actor.clone());
+    let is_audited = is_recorded && commit(app, &author, BackupCommand::Requested(backup.id)).await.is_ok();
+    if !is_audited {
+        tracing::info!(actor = %caller.actor, backup = %backup.id, "the audit log lacks who has asked for a backup");
+    }
     let warning =
         (!is_recorded).then(|| "the backup is complete, and is listed when there is a quorum again".to_owned());
     Ok((Done::unchanged(&app.consensus, view::backup::shown(backup, vm)), warning))

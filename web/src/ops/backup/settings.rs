@@ -118,7 +118,8 @@ pub(crate) async fn remove_target(
     let target = target(app, Some(name)).await?;
     let mut warning = None;
     // The list goes with the target, and may be the only record that a backup is kept.
-    if app.backups.reach(&target).await == Some(Ok(()))
+    if !target.read_only
+        && app.backups.reach(&target).await == Some(Ok(()))
         && let Err(error) = app.backups.mark_kept(&target, None).await
     {
         warning = Some(format!("if you add it again, repeat waifuctl backup keep; not all marks are in it: {error}"));

@@ -4,6 +4,7 @@ import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { shortId, subjectOf } from "../../logic/backups.js";
 import { size } from "../../logic/format.js";
+import { isUnfinished, queue } from "../../store/queue.js";
 import { ask } from "../../ui/dialog.js";
 import { nameOrCount } from "../vms.js";
 import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-fields.js";
@@ -17,6 +18,12 @@ async function create(vm, target) {
   return `Backup ${shortId(backup)} added ${size(backup.added)} to ${backup.target}.`;
 }
 
+/** A double click makes one backup. @param {Vm | undefined} vm @param {string} target */
+function begin(vm, target) {
+  const title = `Back up ${vm?.name ?? "the cluster's state"} to ${target}`;
+  if (!queue.jobs.some((job) => job.title === title && isUnfinished(job))) enqueueLong(title, () => create(vm, target));
+}
+
 /** @param {readonly Vm[]} vms */
 export async function askToBackUp(vms) {
   const targets = await read("/backup-targets");
@@ -26,7 +33,7 @@ export async function askToBackUp(vms) {
     fields: [targetField(targets)],
     submit: "Back up",
     run({ target }) {
-      for (const vm of vms) enqueueLong(`Back up ${vm.name}`, () => create(vm, target));
+      for (const vm of vms) begin(vm, target);
     },
   });
 }
@@ -38,7 +45,7 @@ export async function askToBackUp(vms) {
  */
 export function backUp(vm, targets, obstacle) {
   const title = `Back up ${vm?.name ?? "the cluster's state"}`;
-  const start = (/** @type {Record<string, string>} */ { target }) => enqueueLong(title, () => create(vm, target));
+  const start = (/** @type {Record<string, string>} */ { target }) => begin(vm, target);
   const all = targets ?? [];
   return {
     label: all.length > 1 ? "Back up now…" : "Back up now",

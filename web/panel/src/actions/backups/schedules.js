@@ -21,10 +21,10 @@ const ruleOf = ({ every, keep, at, verify_at }) => ({
   verify_at: verify_at || undefined,
 });
 
-/** @param {Api.BackupSchedule} schedule @returns {Field[]} */
-const ruleFields = ({ every = "1d", keep = "7d,4w", at, verify_at }) => [
+/** @param {Api.BackupSchedule} schedule @returns {Promise<Field[]>} */
+const ruleFields = async ({ every = "1d", keep = "7d,4w", at, verify_at }) => [
   { name: "every", label: "Make one every", value: every, required: true, hint: "For example 1h, 1d or 1w." },
-  atField(at),
+  await atField(at),
   {
     name: "keep",
     label: "Keep",
@@ -54,10 +54,10 @@ const subjectFields = () => [
 
 /** @param {readonly Api.BackupTarget[] | undefined} targets @param {Vm} [vm] @returns {Action} */
 export function addSchedule(targets, vm) {
-  const run = () =>
+  const run = async () =>
     ask({
       title: vm ? `Schedule backups of ${vm.name}` : "Schedule backups",
-      fields: [...(vm ? [] : subjectFields()), targetField(targets ?? []), ...ruleFields({})],
+      fields: [...(vm ? [] : subjectFields()), targetField(targets ?? []), ...(await ruleFields({}))],
       submit: "Save the schedule",
       async run({ target, now, ...values }) {
         const subject = { ...(vm ? { vm: vm.name } : scheduleFor(values)), target };
@@ -77,7 +77,6 @@ function scheduleActions(schedule) {
   /** @type {Dialog} */
   const edit = {
     title: which,
-    fields: ruleFields(schedule),
     submit: "Save the schedule",
     run: (values) => put({ vm, labels, cluster, target, ...ruleOf(values) }, values.now),
   };
@@ -93,7 +92,12 @@ function scheduleActions(schedule) {
     run: ({ now }) => put({ vm, labels, cluster, target }, now),
   };
   return [
-    { label: "Edit…", name: `Edit the schedule: ${which}`, reason, run: () => ask(edit) },
+    {
+      label: "Edit…",
+      name: `Edit the schedule: ${which}`,
+      reason,
+      run: async () => ask({ ...edit, fields: await ruleFields(schedule) }),
+    },
     { label: "End…", name: `End the schedule: ${which}`, reason, run: () => ask(end) },
   ];
 }

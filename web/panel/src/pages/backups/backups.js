@@ -5,7 +5,16 @@ import { restoreLost } from "../../actions/backups/lost.js";
 import { whyNotFor } from "../../actions/backups/rights-and-fields.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
 import { query } from "../../logic/addresses.js";
-import { deadNodes, earlierMark, hasTrouble, lastResult, nextRun, proofText, subjectOf } from "../../logic/backups.js";
+import {
+  deadNodes,
+  earlierMark,
+  hasTrouble,
+  lastResult,
+  nextRun,
+  proofText,
+  subjectOf,
+  troubleText,
+} from "../../logic/backups.js";
 import { backupsTabOf } from "../../logic/coverage.js";
 import { age, count, sentence } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
@@ -108,7 +117,7 @@ export default view(html, (life) => {
         },
         {
           title: "Details",
-          cell: ({ failure, lost }) => [failure, lost].flatMap((text) => (text ? [sentence(text)] : [])).join(" "),
+          cell: (status) => `${troubleText(status)} ${status.lost ? sentence(status.lost) : ""}`.trim(),
         },
       ],
       actions: (status) => resultActions(status, targets.value),

@@ -48,7 +48,8 @@ function targetActions(target) {
 }
 
 /** @param {Api.BackupTarget} target @returns {Piece} */
-function targetState({ problem, pruning, sheet_confirmed }) {
+function targetState({ unreachable, problem, pruning, sheet_confirmed }) {
+  if (unreachable) return { shape: "failed", text: "Unreachable" };
   if (pruning) return { shape: "busy", text: `Pruning on ${pruning}` };
   if (problem) return { shape: "failed", text: "Pruning failed" };
   return sheet_confirmed ? { shape: "running", text: "Fine" } : { shape: "warn", text: "Sheet not confirmed" };
@@ -68,7 +69,10 @@ export function targetTable(rows) {
       { title: "State", class: "lead", cell: targetState },
       {
         title: "Location",
-        cell: ({ location, problem }) => [location, problem ? { text: sentence(problem), class: "reason" } : ""],
+        cell: ({ location, unreachable, problem }) => {
+          const text = unreachable ?? (problem && sentence(problem));
+          return [location, text ? { text, class: "reason" } : ""];
+        },
       },
       {
         title: "Backups",

@@ -4,8 +4,7 @@ import { backupActions } from "../../actions/backups/one.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
 import { whyNotAtOwner } from "../../actions/vms.js";
 import { query } from "../../logic/addresses.js";
-import { covers, lastResult, proofText } from "../../logic/backups.js";
-import { sentence } from "../../logic/format.js";
+import { covers, lastResult, proofText, troubleText } from "../../logic/backups.js";
 import { memo } from "../../logic/memo.js";
 import { hasScope } from "../../logic/rights.js";
 import { resource } from "../../store/resource.js";
@@ -20,7 +19,8 @@ import html from "./backups.html";
 function summary(status) {
   if (!status) return "";
   const proof = status.newest ? `. Last proven restore: ${proofText(status, store.now).toLowerCase()}.` : "";
-  return [lastResult(status), proof, status.failure ? { text: sentence(status.failure), class: "reason" } : ""];
+  const text = troubleText(status);
+  return [lastResult(status), proof, text ? { text, class: "reason" } : ""];
 }
 
 /** @param {() => Vm} vm */

@@ -3,7 +3,7 @@ import { askForSchedule } from "../../actions/snapshot-schedule.js";
 import { whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
-import { everyText, nextRun } from "../../logic/backups.js";
+import { everyText, inZone, nextRun } from "../../logic/backups.js";
 import { snapshotRestoreText } from "../../logic/consequences.js";
 import { age, size, word } from "../../logic/format.js";
 import { labelsText } from "../../logic/labels.js";
@@ -103,13 +103,15 @@ export function snapshotsTab(vm) {
     const snapshots = resource(life, () => `/vms/${vm().id}/snapshots`);
     /** @type {import("../../store/resource.js").Resource<Api.Schedule[]>} */
     const schedules = resource(life, () => "/snapshot-schedules?times=true");
+    /** @type {import("../../store/resource.js").Resource<Api.ClusterSettings>} */
+    const settings = resource(life, () => "/cluster/settings");
     /** @param {Api.Schedule} schedule */
     const applies = ({ vm: name, labels = {} }) =>
       name ? name === vm().name : Object.entries(labels).every(([key, value]) => vm().labels[key] === value);
     /** @param {Api.Schedule} schedule */
     const describe = ({ vm: name, labels = {}, keep, ...rule }) =>
-      `Every ${everyText(rule)}, keeping ${keep}${name ? "" : `, for all VMs with ${labelsText(labels, ", ")}`}.` +
-      (rule.next_at ? ` Next: ${nextRun(rule, store.now)}.` : "");
+      `Every ${everyText(rule)}${rule.at ? inZone(settings.value) : ""}, keeping ${keep}${name ? "" : `, for all VMs with ${labelsText(labels, ", ")}`}.` +
+      (rule.next_at ? ` Next, your time: ${nextRun(rule, store.now)}.` : "");
     return {
       snapshots,
       schedules,

@@ -33,8 +33,8 @@ const stepsOnN2 = {
 
   async "the guest is backed up, verified and restored beside"(page) {
     await link(row(page, "web-1"), "web-1").click();
-    await button(page, "Back up now: web-1").click();
-    await succeeds(page, "Back up web-1", /added .* to local/);
+    await button(page, "Back up now: web-1").dblclick(); // A second job would make the next line fail.
+    await succeeds(page, "Back up web-1 to local", /added .* to local/);
     await page.getByRole("button", { name: /^Verify / }).click();
     await submit(page, "Verify", ON_N2);
     await succeeds(page, "Verify backup", /All its data is correct/);
