@@ -63,7 +63,7 @@ impl Failure {
             Self::File { .. } | Self::Io { .. } => Exit::Failed,
             Self::Ended { exit, .. } | Self::Reported(exit) => *exit,
             Self::Kept { cause, .. } => cause.exit(),
-            Self::Closed => Exit::Done,
+            Self::Closed => Exit::Closed,
         }
     }
 

@@ -74,11 +74,13 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     let terminal = output::Terminal::detect();
     let for_vm = |vm: &_| Cli::from_arg_matches(&grammar::for_vm(Cli::tree(), vm).try_get_matches_from(&args)?);
     let ran = command.try_get_matches_from_mut(&args).and_then(|matches| {
-        let Some(selection) = grammar::selection(&command, &matches) else {
-            return Ok(execute(dispatch::run(Cli::from_arg_matches(&matches)?, terminal, None), terminal));
+        let exit = if let Some(selection) = grammar::selection(&command, &matches) {
+            let global = options::Global::from_arg_matches(&matches)?;
+            execute(dispatch::run_each(&global, &selection, for_vm, terminal), terminal)
+        } else {
+            execute(dispatch::run(Cli::from_arg_matches(&matches)?, terminal, None), terminal)
         };
-        let global = options::Global::from_arg_matches(&matches)?;
-        Ok(execute(dispatch::run_each(&global, &selection, for_vm, terminal), terminal))
+        Ok(if exit == Exit::Closed && only_shows(&matches) { Exit::Done } else { exit })
     });
     let exit = match ran {
         Ok(exit) => exit,
@@ -90,6 +92,17 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         }
     };
     ExitCode::from(exit.code())
+}
+
+/// Whether the command has done its work if its reader wants no more, as in `list | head`. Any other command may have left
+/// something undone, or have a verdict in its exit code.
+fn only_shows(matches: &clap::ArgMatches) -> bool {
+    const NAMES: &str = "audit completions events files help history inventory ip list logs show status top version";
+    match matches.subcommand() {
+        Some((_, inner)) if inner.subcommand().is_some() => only_shows(inner),
+        Some((name, _)) => NAMES.split(' ').any(|known| known == name),
+        None => false,
+    }
 }
 
 fn execute(work: impl Future<Output = Result<Exit, exit::Failure>>, terminal: output::Terminal) -> Exit {

@@ -15,7 +15,7 @@ use waifud_model::name::VmName;
   waifuctl exec web-1 --timeout 10s -- apt-get update",
     after_help = "The guest agent runs the command as root, without a shell and without a terminal; for a terminal, \
                   use waifuctl ssh or waifuctl shell. The exit code is that of the command. The input from a file or \
-                  a pipe is read to its end first, at most 8 MiB. Ctrl-C and --timeout end the command."
+                  a pipe is read to its end first, at most 8 MiB. Ctrl-C, --timeout and a closed output end the command."
 )]
 pub(crate) struct Args {
     /// VM

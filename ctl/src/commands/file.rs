@@ -13,7 +13,7 @@ pub(crate) enum Command {
   waifuctl file push app.tar.gz web-1:/srv/
   waifuctl file push - web-1:/etc/motd < motd",
         after_help = "A new file belongs to root and gets the permissions of the local one. A file that exists keeps \
-                      its owner and permissions; only its contents are replaced."
+                      its owner and permissions, and is replaced only when the new one is complete."
     )]
     Push {
         /// Local file; - is stdin

@@ -1,4 +1,5 @@
-//! `run`: creates a VM, runs one command in it, and deletes it. The VM has an expiry, in case this process dies.
+//! `run`: creates a VM, runs one command in it, and deletes it. The VM has an expiry, in case this process dies; until
+//! then, it is extended.
 
 use super::{
     create_args,
@@ -14,20 +15,23 @@ use crate::{
 };
 use clap::Arg;
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     path::{Path, PathBuf},
     time::Duration,
 };
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use waifud_api::{
     agent::ExecRequest,
     client::{ClientError, IdempotencyKey},
     exit::Exit,
     session::Session,
+    time::Time,
     vm::{Vm, VmCreate},
+    vm_change::VmUpdate,
 };
 use waifud_model::{expiry::Life, firewall::Outside, labels::Labels};
 
@@ -36,6 +40,11 @@ const COMMAND: Duration = Duration::from_hours(1);
 const COPIES: Duration = Duration::from_mins(10);
 /// How long to wait until the node has deleted the VM, which frees its name and its share of the token's limits.
 const GONE_WITHIN: Duration = Duration::from_mins(1);
+
+/// The pause before an extension of the expiry is tried again.
+const EXTEND_AGAIN: Duration = Duration::from_secs(30);
+/// An extension stays so far below the token's limit, because the request takes time.
+const EXTEND_MARGIN: Duration = Duration::from_secs(10);
 
 /// The options of `create` that make sense here, and those of this command.
 const OPTIONS: &str = "template name memory cpus disk node node_label user_data unchecked ssh_key label description \
@@ -52,8 +61,8 @@ const OPTIONS: &str = "template name memory cpus disk node node_label user_data 
   waifuctl run -t builder --copy-in build.sh:/root/ --copy-out /root/app.deb:. -- sh /root/build.sh",
     after_help = "The guest agent runs the command as for waifuctl exec: as root, without a shell and without a \
                   terminal. The exit code is that of the command. The input is read to its end first, at most 8 MiB. \
-                  --timeout limits the command. The VM is deleted for good, also after Ctrl-C; if waifuctl dies, it \
-                  expires. With a token that has a scope, the VM gets its labels and its limits."
+                  --timeout limits the command. The VM is deleted for good, also after Ctrl-C; if waifuctl dies or \
+                  --copy-out fails, it stays until it expires. With a token that has a scope, the VM gets its labels and its limits."
 )]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -79,7 +88,7 @@ fn adapt(arg: Arg) -> Arg {
     match arg.get_id().as_str() {
         "outside" => arg.help("What it reaches; rules still let it reach VMs [default: the most that the token allows]"),
         "expires" => arg.help(
-            "When it is deleted at the latest [default: --boot-timeout + --timeout (or 1h) + 10m, within the token's limit]",
+            "When it is deleted at the latest [default: --boot-timeout + --timeout (or 1h) + 10m, renewed while the job runs, within the token's limit]",
         ),
         id if OPTIONS.split(' ').any(|known| known == id) => arg,
         _ => arg.hide(true).conflicts_with("command"),
@@ -172,10 +181,14 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
     let stdin = in_guest::input(context, no_stdin, ["--no-stdin", "--copy-in"]).await?;
     let life = boot_timeout.saturating_add(limit.unwrap_or(COMMAND)).saturating_add(COPIES);
     let life = u32::try_from(life.as_secs()).map_err(|_| Failure::Usage("the timeouts are too long".to_owned()))?;
-    let request = in_scope(context, request, Life::Seconds(life), chooses_outside).await?;
+    let chooses_expiry = request.expires.is_some();
+    let session = context.value(context.client.session().await?);
+    let max_life = session.max_life;
+    let request = in_scope(context, session, request, Life::Seconds(life), chooses_outside)?;
 
     // The request for the VM is never cancelled, because only its answer has the id to delete.
     let mut signals = Signals::catch()?;
+    let began = Instant::now();
     let created = context.client.create_vm_stating(&request, stated, &IdempotencyKey::random()).await;
     if matches!(created, Err(ClientError::Unanswered(_))) && request.expires != Some(Life::Unlimited) {
         context.hint("if the VM was created, it expires by itself");
@@ -186,6 +199,7 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
     context.client.follow(&vm);
     let expiry = vm.expires_at.map(|at| format!("expires at {}", clock(at))).unwrap_or_default();
     context.progress.done(&format!("{} placed on {}", vm.name, vm.node), &expiry);
+    let (expires_at, has_results) = (Cell::new(vm.expires_at), Cell::new(false));
     let work = async {
         boot(context, &vm, boot_timeout).await?;
         for copy in &copy_in {
@@ -193,27 +207,89 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
         }
         let ended = in_guest::execute(context, &vm.name, &ExecRequest { command, stdin }, limit).await;
         let mut code = ended.unwrap_or_else(|failure| report(context, without_hint(failure)));
+        has_results.set(!copy_out.is_empty());
+        let mut has_failed = false;
         for copy in &copy_out {
             if let Err(failure) = in_guest::pull(context, &copy.remote(&vm), &copy.local).await {
                 let failed = report(context, failure);
                 code = if code == 0 { failed } else { code };
+                has_failed = true;
             }
         }
+        has_results.set(has_failed);
         Ok(code)
+    };
+    let extending = async {
+        if !chooses_expiry {
+            let last = if let Some(Life::Seconds(most)) = max_life { Some(began + seconds(most)) } else { None };
+            keep_extending(context, &vm, &expires_at, seconds(life), last).await;
+        }
+        std::future::pending().await
     };
     let code = tokio::select! {
         biased;
         code = signals.next() => code,
         ended = work => ended.unwrap_or_else(|failure| report(context, failure)),
+        never = extending => never,
     };
+    let vm = Vm { expires_at: expires_at.get(), ..vm };
+    let name = &vm.name;
     if code != 0 && vm.expires_at.is_some_and(|at| at <= now()) {
+        stderr(&format!("{name} has expired; a longer job needs a longer --expires, and a token that allows it\n"));
+    } else if has_results.get() {
         stderr(&format!(
-            "{} has expired; a longer job needs a longer --timeout, and a token that allows it\n",
-            vm.name
+            "{name} is kept, because not all files were copied out; {}\n\
+             to copy one:   waifuctl file pull {name}:PATH .\nto delete it:  waifuctl delete --now {name}\n",
+            its_end(&vm)
         ));
+        return in_guest::exit_with(code);
     }
     delete(context, &vm, &mut signals).await;
     in_guest::exit_with(code)
+}
+
+fn seconds(count: u32) -> Duration {
+    Duration::from_secs(count.into())
+}
+
+/// Gives the VM its `life` again whenever a third of it has passed, but never beyond `last`. `expires_at` follows. Returns at
+/// that limit, and if someone else has changed the expiry.
+async fn keep_extending(
+    context: &Context,
+    vm: &Vm,
+    expires_at: &Cell<Option<Time>>,
+    life: Duration,
+    last: Option<Instant>,
+) {
+    let Some(first) = expires_at.get() else { return };
+    let id = vm.id.into();
+    let mut end = Instant::now() + life;
+    let mut pause = Duration::from_millis(first.0.0.saturating_sub(now().0.0)).min(life) / 3;
+    // After a lost answer, another expiry may be our own.
+    let mut is_sure = true;
+    loop {
+        sleep(std::mem::replace(&mut pause, EXTEND_AGAIN)).await;
+        let Ok(found) = context.client.vm(&id).await.map(|answer| answer.value) else { continue };
+        let is_changed = found.expires_at.is_none() || is_sure && found.expires_at != expires_at.get();
+        expires_at.set(found.expires_at);
+        let at = Instant::now();
+        let wanted = last.map_or(life, |last| last.saturating_duration_since(at + EXTEND_MARGIN).min(life));
+        if is_changed || at + wanted <= end {
+            return;
+        }
+        let expires = format!("{}s", wanted.as_secs()).parse().ok();
+        let update = VmUpdate { expires, ..VmUpdate::default() };
+        let answer = context.client.update_vm(&id, &update, Some(found.generation), &IdempotencyKey::random()).await;
+        is_sure = !matches!(answer, Err(ClientError::Unanswered(_)));
+        if let Ok(answer) = answer {
+            expires_at.set(answer.value.expires_at);
+            (end, pause) = (at + wanted, life / 3);
+        }
+    }
+}
+
+fn its_end(vm: &Vm) -> String {
+    vm.expires_at.map_or_else(|| "it never expires".to_owned(), |at| format!("it expires at {}", clock(at)))
 }
 
 fn report(context: &Context, failure: Failure) -> i32 {
@@ -229,13 +305,13 @@ fn without_hint(mut failure: Failure) -> Failure {
 }
 
 /// Adds the labels of the token's scope. What the user has not chosen yields to its limits.
-async fn in_scope(
+fn in_scope(
     context: &Context,
+    Session { scope, outside, max_life, .. }: Session,
     request: VmCreate,
     life: Life,
     chooses_outside: bool,
 ) -> Result<VmCreate, Failure> {
-    let Session { scope, outside, max_life, .. } = context.value(context.client.session().await?);
     let labels = scope.iter().chain(request.labels.iter()).map(|(key, value)| (key.to_owned(), value.to_owned()));
     let labels = Labels::try_from(BTreeMap::from_iter(labels)).map_err(|error| Failure::Usage(error.to_string()))?;
     let outside = if chooses_outside { request.outside } else { outside };
@@ -300,9 +376,7 @@ async fn delete(context: &Context, vm: &Vm, signals: &mut Signals) {
         Err(error) => {
             drop(phase);
             exit::report(&error.into(), context.terminal);
-            let end = vm
-                .expires_at
-                .map_or_else(|| "it never expires".to_owned(), |at| format!("it expires at {}", clock(at)));
+            let end = its_end(vm);
             stderr(&format!("{name} may still exist; {end}. To delete it:  waifuctl delete --now {name}\n"));
         }
     }

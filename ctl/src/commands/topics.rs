@@ -26,7 +26,7 @@ pub(super) fn list() -> String {
 }
 
 pub(super) fn exit_codes() -> String {
-    let lines: String = Exit::ALL.iter().map(|exit| format!("  {}  {}\n", exit.code(), exit.meaning())).collect();
+    let lines: String = Exit::ALL.iter().map(|exit| format!("{:3}  {}\n", exit.code(), exit.meaning())).collect();
     format!(
         "Exit codes of waifuctl:\n\n{lines}\nResults are printed on stdout, everything else on stderr.\n\
          waifuctl exec and waifuctl run return the exit code of the command, and waifuctl ssh that of ssh.\n\

@@ -1,7 +1,9 @@
 //! `vnc`: makes a VM's screen available to any VNC viewer on this machine.
 //!
-//! Viewers connect to a local port, one at a time; the RFB bytes are forwarded to and from the VM's node. There is no password,
-//! so anyone who can reach the port controls the VM. The port therefore listens on loopback unless `--listen` says otherwise.
+//! Viewers connect to a local port, one at a time; the RFB bytes are forwarded to and from the VM's node. There is no password.
+//! Instead the kernel's table of sockets says which user has connected, and others are refused.
+
+mod owner;
 
 use crate::{complete, context::Context, exit::Failure, output};
 use bytes::BytesMut;
@@ -28,7 +30,7 @@ const CHUNK: usize = 16 << 10;
   waifuctl vnc web-1 --open
   waifuctl vnc web-1 --listen 127.0.0.1:5901",
     after_help = "Prints the address for the viewer and runs until Ctrl-C. One viewer can connect at a time. \
-                  While the command runs, every user of this machine can connect."
+                  Only your own user can connect; after sudo, also the one who has called it."
 )]
 pub(crate) struct Args {
     /// VM
@@ -37,13 +39,22 @@ pub(crate) struct Args {
     /// Address to listen on; port 0 chooses a free port
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
+    /// Let everyone who reaches the port control the VM, without a password; needed for other machines
+    #[arg(long)]
+    anyone: bool,
     /// Open the desktop's viewer for vnc:// addresses
     #[arg(long)]
     open: bool,
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
-    let Args { name, listen, open } = args;
+    let Args { name, listen, anyone, open } = args;
+    if !listen.ip().is_loopback() && !anyone {
+        return Err(Failure::Usage(format!(
+            "users of other machines cannot be told apart; forward a port of 127.0.0.1 with ssh -L, or add --anyone to let \
+             everyone who reaches {listen} control the VM"
+        )));
+    }
     let vm = context.value(context.client.vm(&name).await?);
     let state = vm.status.state;
     if vm.status.silent.is_none() && matches!(state, VmState::Stopped | VmState::Failed | VmState::Crashed) {
@@ -56,9 +67,6 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     // Fails early if the screen is not available.
     let (_, _, probe) = context.client.vnc(&name).await?;
     probe.close().await;
-    if !listen.ip().is_loopback() {
-        context.hint("warning: anyone who can reach this address can see and control the VM without a password");
-    }
     output::stdout(&format!("{address}\n"))?;
     context.hint(&format!("Connect a VNC viewer to see the screen of {name}. Press Ctrl-C to stop."));
     if open {
@@ -69,15 +77,19 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
         }
     }
     tokio::select! {
-        end = serve(context, &name, &listener) => end,
+        end = serve(context, &name, &listener, anyone) => end,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
 }
 
 /// Serves one viewer at a time. A failed connection is reported, and the next viewer is still served.
-async fn serve(context: &Context, vm: &VmName, listener: &TcpListener) -> Result<(), Failure> {
+async fn serve(context: &Context, vm: &VmName, listener: &TcpListener, anyone: bool) -> Result<(), Failure> {
     loop {
         let (viewer, _) = listener.accept().await.map_err(|source| Failure::Io { what: "a local port", source })?;
+        if !anyone && let Err(why) = owner::check(&viewer) {
+            context.hint(&format!("refused a viewer: {why}; --anyone admits every user"));
+            continue;
+        }
         // Key presses are small and must not be delayed.
         let _ = viewer.set_nodelay(true);
         match context.client.vnc(vm).await {

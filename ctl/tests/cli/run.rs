@@ -4,13 +4,14 @@ use crate::fake::{DEADLINE, Ended, Fake, Reply, created, ok, refuse, vm};
 use http_body_util::Full;
 use serde_json::{Value, json};
 use std::{
+    os::unix::fs::PermissionsExt as _,
     process::Stdio,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use waifud_api::problem::ProblemCode;
 
 const CREATE: &str = "POST /api/v1/vms";
@@ -70,6 +71,7 @@ async fn input_output_files_and_exit_code_pass_through() {
     let ended = Ended::from(tokio::time::timeout(DEADLINE, child.wait_with_output()).await.unwrap().unwrap());
     assert_eq!((ended.code, &*ended.out), (3, "hello"), "{}", ended.err);
     assert_eq!(std::fs::read_to_string(dir.path().join("out")).unwrap(), "result");
+    assert_eq!(dir.path().join("out").metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let asked = fake.asked();
     let writes = asked.iter().filter(|line| !line.starts_with("GET")).map(|line| line.split("&mode").next().unwrap());
     let push = "PUT /api/v1/vms/job/file?path=%2Froot%2Fsrc";
@@ -103,7 +105,6 @@ async fn vm_is_deleted_after_every_failure() {
     for (failing, options, code, advice) in [
         (EXEC, "--boot-timeout 1s".to_owned(), 1, "waifuctl template add tiny-agent --from-vm base"),
         ("PUT", format!("--copy-in {path}:/a"), 7, "because"),
-        ("GET /api/v1/vms/job/file", format!("--copy-out /a:{path}"), 3, "because"),
         (DELETE, String::new(), 3, "job may still exist; it expires at 2099-03-0"),
     ] {
         let fake = cluster(move |line, _| line.starts_with(failing).then(|| refuse(ProblemCode::NotRunning)));
@@ -151,4 +152,82 @@ async fn mistakes_are_found_before_any_request() {
     }
     assert_eq!(fake.run(&["run", "-t", "tiny", "ls"]).await.code, 2);
     assert_eq!(fake.asked(), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn closed_pipe_is_no_success_of_a_command() {
+    let lines = "{\"type\":\"stdout\",\"data\":\"UEFTUwo=\"}\n{\"type\":\"exited\",\"code\":0}\n";
+    let fake = cluster(move |line, _| (line == EXEC).then(|| Reply::new(Full::from(lines))));
+    for line in ["file pull job:/a -", "exec job -- job", "run -t tiny -- job"] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let child = fake.command(&Vec::from_iter(line.split(' '))).stdout(writer).spawn().unwrap();
+        let ended = Ended::from(tokio::time::timeout(DEADLINE, child.wait_with_output()).await.unwrap().unwrap());
+        assert_eq!(ended.code, 141, "{line}: {}", ended.err);
+    }
+    assert!(has_deleted(&fake));
+}
+
+#[tokio::test]
+async fn vm_is_kept_after_a_failed_copy() {
+    let fake = cluster(|line, _| line.contains("/file?").then(|| refuse(ProblemCode::NotRunning)));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let ended = run(&fake, &format!("--copy-out /a:{}", file.path().display())).await;
+    assert!(ended.code == 3 && ended.err.contains("job is kept") && !has_deleted(&fake), "{ended:?}");
+}
+
+#[tokio::test]
+async fn part_of_a_file_replaces_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (socket, local) = (dir.path().join("api.sock"), dir.path().join("app.deb"));
+    std::fs::write(&local, "old").unwrap();
+    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+    let server = tokio::spawn(async move {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 4096]).await.unwrap() > 0);
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\npart").await.unwrap();
+        }
+    });
+    let mut pull = crate::fake::waifuctl(&["file", "pull", "job:/a", local.to_str().unwrap()]);
+    pull.env("WAIFU_HOST", format!("unix:{}", socket.display()));
+    let ended = crate::fake::ended(pull).await;
+    server.abort();
+    assert!(ended.code != 0 && ended.err.contains("app.deb is unchanged"), "{ended:?}");
+    assert_eq!((std::fs::read(&local).unwrap(), std::fs::read_dir(&dir).unwrap().count()), (b"old".to_vec(), 2));
+}
+
+#[tokio::test]
+async fn expiry_is_extended_while_the_job_runs() {
+    const BY_ID: &str = "/api/v1/vms/ec270707-0707-4707-8707-070707070707";
+    let extension = Arc::new(Mutex::new(None));
+    let seen = Arc::clone(&extension);
+    let fake = cluster(move |line, body| {
+        let mut seen = seen.lock().unwrap();
+        if line == format!("PATCH {BY_ID}") {
+            *seen = Some(body["expires"].clone());
+        }
+        let mut job = vm("job", "running");
+        job["expires_at"] = json!(if seen.is_some() { "2099-03-01T14:00:00Z" } else { "2001-03-01T14:00:00Z" });
+        match line {
+            CREATE => {
+                let mut created = created("job");
+                created["vm"] = job;
+                Some(ok(created))
+            }
+            // The job goes on only after the extension.
+            EXEC if seen.is_none() => Some(refuse(ProblemCode::NotRunning)),
+            _ if line.ends_with(BY_ID) && (line.starts_with("PATCH") || seen.is_none()) => Some(ok(job)),
+            _ => None,
+        }
+    });
+    let ended = run(&fake, "").await;
+    assert!(ended.code == 3 && has_deleted(&fake) && !ended.err.contains("has expired"), "{ended:?}");
+    assert_eq!(*extension.lock().unwrap(), Some(json!("75m")));
+}
+
+#[tokio::test]
+async fn screen_is_not_offered_to_other_machines_unasked() {
+    let ended = cluster(|_, _| None).run(&["vnc", "job", "--listen", "0.0.0.0:0"]).await;
+    assert!(ended.code == 2 && ended.err.contains("--anyone"), "{ended:?}");
 }

@@ -17,10 +17,12 @@ pub enum Exit {
     /// Only a part of several operations succeeded.
     Partly = 8,
     NotAllowed = 9,
+    /// The reader of the output ended first. Shells give this code to a program that SIGPIPE has ended.
+    Closed = 141,
 }
 
 impl Exit {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Done,
         Self::Failed,
         Self::Usage,
@@ -31,6 +33,7 @@ impl Exit {
         Self::Conflict,
         Self::Partly,
         Self::NotAllowed,
+        Self::Closed,
     ];
 
     pub const fn code(self) -> u8 {
@@ -50,6 +53,7 @@ impl Exit {
             Self::Conflict => "it collides with a name, a newer change, or a use",
             Self::Partly => "some of several things were done, others not",
             Self::NotAllowed => "the caller may not: no token, a bad one, or too small a role",
+            Self::Closed => "the reader of the output ended first, and cut the work short; lists end with 0",
         }
     }
 }

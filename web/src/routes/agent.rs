@@ -157,8 +157,8 @@ pub(super) fn broken_off_by(
 /// Write a file in the guest of a VM.
 ///
 /// The guest agent writes it as root. If the file exists, its contents are replaced, and its owner and permissions are
-/// kept. After an error, the file may be incomplete. Each file that is written is recorded as an event of the VM,
-/// without its name.
+/// kept. It is replaced only when the new one is complete, except in Windows. Each file that is written is recorded as
+/// an event of the VM, without its name.
 #[utoipa::path(put, path = "/api/v1/vms/{name}/file", tag = "vms", params(("name" = String, Path), FileQuery),
     request_body(content = Vec<u8>, content_type = "application/octet-stream"),
     responses((status = 204),

@@ -37,6 +37,38 @@ umask 077
 [ -z "$2" ] || chmod "$2" "$1"
 "#;
 
+/// Creates the empty file `$3` that will replace `$1`: with the owner, permissions and attributes of that one, or else with the
+/// permissions `$2`. Only GNU's cp can leave out the contents.
+const BEGIN: &str = r#"
+if [ -e "$1" ] && [ ! -f "$1" ]; then
+    echo "$1 is not a plain file" >&2
+    exit 1
+fi
+umask 077
+if ! (set -C && : >"$3"); then
+    echo "$1 cannot be written" >&2
+    exit 1
+fi
+if [ -e "$1" ]; then
+    cp --attributes-only --preserve=all "$1" "$3" 2>/dev/null || cp -p "$1" "$3"
+else
+    [ -z "$2" ] || chmod "$2" "$3"
+fi
+"#;
+
+/// Puts `$2` in the place of `$1`, or of the file to which that links. That one may be in another file system.
+const FINISH: &str = r#"
+target=$1 new=$2
+if [ -L "$1" ]; then
+    target=$(readlink -f "$1") || { echo "$1 links into a directory that does not exist" >&2; exit 1; }
+    new=${target%/*}/${2##*/}
+    [ "$2" -ef "$new" ] || mv -f "$2" "$new" || { rm -f "$new"; exit 1; }
+fi
+mv -f "$new" "$target" || { rm -f "$new"; exit 1; }
+"#;
+
+const DISCARD: &str = r#"rm -f "$1""#;
+
 #[derive(Deserialize)]
 struct Piece {
     #[serde(rename = "buf-b64")]
@@ -49,21 +81,69 @@ struct Written {
 }
 
 impl Agent<'_> {
-    /// Writes a file, and replaces its contents if it exists. Without a `mode`, only its owner can read a new file. After an
-    /// error, the file may be incomplete.
-    pub async fn write_file(
+    /// Writes a file beside `path`, and renames it when it is complete. A file that exists keeps its owner and permissions.
+    /// Without a `mode`, only its owner can read a new file. `name` must be unique, and no user of the guest may guess it. If
+    /// the future is dropped, the unfinished file stays.
+    ///
+    /// The agent itself cannot rename, so a guest without a shell gets the file in place. So do the kernel's files.
+    pub async fn replace_file(
+        self,
+        path: &str,
+        name: &str,
+        mode: Option<u32>,
+        contents: impl Stream<Item = io::Result<Bytes>> + Send + Unpin,
+    ) -> Result<(), AgentError> {
+        let is_kernels = path.starts_with("/proc/") || path.starts_with("/sys/");
+        let Some((dir, _)) = path.rsplit_once('/').filter(|_| path.starts_with('/') && !is_kernels) else {
+            return self.write_file(path, mode, contents).await;
+        };
+        let new = format!("{dir}/.waifud-{name}");
+        let written = match self.script(BEGIN, &[path, &octal(mode), &new]).await {
+            Ok(Ok(())) => self.patient().fill_and_rename(&new, path, contents).await,
+            Ok(Err(why)) => Err(AgentError::Refused(why)),
+            Err(AgentError::Refused(_)) => return self.overwrite(path, contents).await,
+            Err(error @ AgentError::Unanswered) => Err(error),
+            Err(error) => return Err(error),
+        };
+        if written.is_err()
+            && let Err(error) = self.script(DISCARD, &[&new]).await
+        {
+            tracing::debug!(vm = %self.vm, %error, "could not delete an unfinished file in a guest");
+        }
+        written
+    }
+
+    async fn fill_and_rename(
+        self,
+        new: &str,
+        path: &str,
+        contents: impl Stream<Item = io::Result<Bytes>> + Send + Unpin,
+    ) -> Result<(), AgentError> {
+        self.overwrite(new, contents).await?;
+        self.script(FINISH, &[path, new]).await?.map_err(AgentError::Refused)
+    }
+
+    /// Writes a file in place. After an error, it may be incomplete.
+    pub(super) async fn write_file(
         self,
         path: &str,
         mode: Option<u32>,
         contents: impl Stream<Item = io::Result<Bytes>> + Send + Unpin,
     ) -> Result<(), AgentError> {
-        let mode = mode.map(|mode| format!("{mode:o}")).unwrap_or_default();
-        match self.script(PREPARE, &[path, &mode]).await {
+        match self.script(PREPARE, &[path, &octal(mode)]).await {
             Ok(done) => done.map_err(AgentError::Refused)?,
             // Without a shell, the guest is not a Unix system, and these permissions mean nothing there.
             Err(AgentError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
+        self.overwrite(path, contents).await
+    }
+
+    async fn overwrite(
+        self,
+        path: &str,
+        contents: impl Stream<Item = io::Result<Bytes>> + Send + Unpin,
+    ) -> Result<(), AgentError> {
         let file = self.open(path, "w").await?;
         let written = self.patient().fill(file, contents).await;
         self.close(file).await;
@@ -116,6 +196,10 @@ impl Agent<'_> {
             tracing::debug!(vm = %self.vm, %error, "could not close a file in a guest");
         }
     }
+}
+
+fn octal(mode: Option<u32>) -> String {
+    mode.map(|mode| format!("{mode:o}")).unwrap_or_default()
 }
 
 pub async fn read_file(

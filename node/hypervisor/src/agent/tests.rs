@@ -134,7 +134,7 @@ async fn files_are_written_and_read() {
     let file = dir.path().join("a 'b'");
     let path = file.to_str().unwrap();
     let write = async |mode, text: &'static str| {
-        agent.write_file(path, mode, stream::iter([Ok(Bytes::from_static(text.as_bytes()))])).await
+        agent.replace_file(path, "new", mode, stream::iter([Ok(Bytes::from_static(text.as_bytes()))])).await
     };
     let mode = || fs::metadata(&file).unwrap().permissions().mode() & 0o7777;
     write(None, "secret").await.unwrap();
@@ -158,11 +158,32 @@ async fn files_are_written_and_read() {
     assert!(refusal(read_file(hypervisor.clone(), vm, dir).await.unwrap_err()).ends_with("is a directory"));
     let missing = format!("{dir}/missing/file");
     assert!(read_file(hypervisor.clone(), vm, &missing).await.is_err());
-    let refused = agent.write_file(&missing, None, stream::empty()).await;
+    let refused = agent.replace_file(&missing, "new", None, stream::empty()).await;
     assert!(matches!(refused, Err(AgentError::Refused(why)) if why.contains("missing/file")));
     // Reading a terminal or a pipe would block the agent.
     let terminal = refusal(read_file(hypervisor.clone(), vm, "/dev/tty").await.unwrap_err());
     assert!(terminal.ends_with("is not a plain file"), "{terminal}");
+}
+
+#[tokio::test]
+async fn broken_transfer_keeps_the_old_file() {
+    let (hypervisor, vm) = guest(&[]);
+    let agent = Agent::new(&*hypervisor, vm);
+    let dir = tempfile::tempdir().unwrap();
+    let [file, near, far] = ["file", "link", "links/link"].map(|name| dir.path().join(name));
+    fs::write(&file, "old").unwrap();
+    let part = [Ok(Bytes::from(vec![7; PIECE * 2])), Err(std::io::ErrorKind::ConnectionReset.into())];
+    let broken = agent.replace_file(file.to_str().unwrap(), "new", None, stream::iter(part)).await;
+    assert!(matches!(broken, Err(AgentError::Contents(_))), "{broken:?}");
+    assert_eq!((fs::read(&file).unwrap(), fs::read_dir(&dir).unwrap().count()), (b"old".to_vec(), 1));
+
+    fs::create_dir(dir.path().join("links")).unwrap();
+    for (link, text) in [(near, "near"), (far, "far")] {
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        agent.replace_file(link.to_str().unwrap(), "new", None, stream::iter([Ok(Bytes::from(text))])).await.unwrap();
+        assert_eq!((fs::read_to_string(&file).unwrap().as_str(), link.is_symlink()), (text, true));
+    }
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 3);
 }
 
 #[tokio::test]

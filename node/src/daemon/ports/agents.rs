@@ -107,7 +107,12 @@ impl GuestAgents for NodeAgents {
         contents: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), PortError> {
         let hypervisor = self.hypervisor()?;
-        Agent::new(&*hypervisor, vm).write_file(&file.path, file.mode, contents).await.map_err(refused)
+        let name = hex::encode(random::bytes::<16>());
+        // The unfinished file is deleted even if this caller stops waiting.
+        let written = waifud_tasks::spawn(async move {
+            Agent::new(&*hypervisor, vm).replace_file(&file.path, &name, file.mode, contents).await
+        });
+        written.await.unwrap_or(Err(AgentError::Unanswered)).map_err(refused)
     }
 }
 

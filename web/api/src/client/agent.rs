@@ -78,7 +78,7 @@ impl Client {
     }
 
     /// Writes a local file into a VM's guest, and replaces the contents of a file that exists there. `progress` is
-    /// called with the bytes sent and the total. After an error the file in the guest may be incomplete.
+    /// called with the bytes sent and the total. Except in Windows, an error leaves no incomplete file.
     pub async fn write_file(
         &self,
         vm: &VmName,
