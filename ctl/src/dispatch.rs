@@ -33,7 +33,9 @@ pub(crate) async fn run_each(
     for vm in &selected.names {
         let cli = for_vm(vm).map_err(|error| Failure::Usage(error.to_string()))?;
         ends.push(match run(cli, terminal, Some(&context)).await {
-            Err(failure) if selected.is_single() || matches!(failure.exit(), Exit::TimedOut | Exit::Closed) => return Err(failure),
+            Err(failure) if selected.is_single() || matches!(failure.exit(), Exit::TimedOut | Exit::Closed) => {
+                return Err(failure);
+            }
             ended => ended.unwrap_or_else(|failure| exit::report(&failure, terminal)),
         });
     }

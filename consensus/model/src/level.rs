@@ -52,9 +52,12 @@ impl Command {
                 highest(token.limits.as_ref().map(of_limits)),
                 needs(SECOND, token.session.is_some()),
                 needs(FOURTH, token.person.is_some()),
+                needs(FIFTH, !token.creators.is_empty()),
             ]),
             Self::AddTemplateVersion(version) => of_template_version(version),
-            Self::ChangeTemplateVersion(change) => SECOND.max(of_system(&change.system)),
+            Self::ChangeTemplateVersion(change) => {
+                SECOND.max(of_system(&change.system)).max(needs(FIFTH, change.shared))
+            }
             Self::Template(command) => of_template_command(command),
             Self::Storage(command) => of_storage_command(command),
             Self::Backup(command) => of_backup_command(command),
@@ -151,7 +154,11 @@ fn of_limits(limits: &TokenLimits) -> u32 {
 }
 
 fn of_template_version(version: &TemplateVersion) -> u32 {
-    of_system(&version.system).max(needs(SECOND, version.sha512.is_some() || version.converted.is_some()))
+    highest([
+        of_system(&version.system),
+        needs(SECOND, version.sha512.is_some() || version.converted.is_some()),
+        needs(FIFTH, version.only_for.is_some()),
+    ])
 }
 
 fn of_system(system: &GuestSystem) -> u32 {

@@ -23,6 +23,15 @@ impl Sso {
         self.rule_for(std::slice::from_ref(&person.group))
     }
 
+    /// Whether the change to `after` takes from a person the right by which they have created tokens. Only admins have it.
+    ///
+    /// Another issuer takes it from everyone. So all subjects in the state are those of one issuer, and identify a person.
+    pub fn takes_tokens_of(&self, after: &Self, person: &Person) -> bool {
+        let loses_issuer = self.issuer().is_some() && self.issuer() != after.issuer();
+        let (old, new) = (self.rule_of(person), after.rule_of(person));
+        loses_issuer || old.is_some() && old != new && new.is_none_or(|rule| rule.role < Role::Admin)
+    }
+
     pub fn issuer(&self) -> Option<&str> {
         self.provider.as_ref().map(|provider| provider.issuer.as_str())
     }
@@ -78,7 +87,7 @@ pub struct Person {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SsoCommand {
-    /// Another issuer, or none, ends the sessions of all people. The rules stay.
+    /// Another issuer, or none, ends the sessions of all people, and since feature level 5 their tokens. The rules stay.
     SetProvider(Option<Box<Provider>>),
     /// Adds the rule for a group or replaces it, also for its sessions.
     Map {
@@ -86,7 +95,7 @@ pub enum SsoCommand {
         /// Its place, from 1. Without one, it keeps its place or becomes the last.
         position: Option<u32>,
     },
-    /// Deletes the rule for a group, and ends its sessions.
+    /// Deletes the rule for a group, and ends its sessions, and since feature level 5 the tokens of its people.
     Unmap(String),
     SignIn(Box<SignIn>),
 }

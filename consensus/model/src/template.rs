@@ -16,8 +16,10 @@ use crate::{
     checksum::Checksum,
     digest::{Blake3, Sha256, Sha512},
     ids::NodeId,
+    labels::Labels,
     name::TemplateName,
     node::Arch,
+    scope::Scope,
     size::ByteSize,
     time::Timestamp,
 };
@@ -53,9 +55,17 @@ pub struct TemplateVersion {
     /// Until then it does not count as unused, because a deleted VM that used it may come back. Since feature level 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_until: Option<Timestamp>,
+    /// The labels of the VM whose disk it is, unless it is shared with everyone. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_for: Option<Labels>,
 }
 
 impl TemplateVersion {
+    /// False if it is the disk of a VM that was outside this scope.
+    pub fn is_visible_to(&self, scope: &Scope) -> bool {
+        self.only_for.as_ref().is_none_or(|labels| scope.has(labels))
+    }
+
     /// BLAKE3 of the stored bytes, by which nodes name, announce and verify the image.
     pub fn image(&self) -> Blake3 {
         self.converted.unwrap_or(self.version)
@@ -95,6 +105,9 @@ pub struct VersionChange {
     pub system: GuestSystem,
     /// Whether it becomes the newest version, which the template's name refers to.
     pub newest: bool,
+    /// Whether it becomes visible to every scope. Since feature level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
 }
 
 /// An image's format. It is detected from the content, never from a file's name.
@@ -135,6 +148,7 @@ mod tests {
             sha512: None,
             converted: None,
             reserved_until: None,
+            only_for: None,
             system: Default::default(),
         }
     }

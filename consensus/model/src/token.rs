@@ -56,6 +56,9 @@ pub struct ApiToken {
     /// Who signed in, or created it. Apply fills this in. Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<Person>,
+    /// The token that created it, then those behind that one which still existed. Apply fills this in. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub creators: Vec<TokenId>,
 }
 
 impl ApiToken {
@@ -73,6 +76,11 @@ impl ApiToken {
     /// The person whose session it is, unless they signed in with a token.
     pub fn signed_in(&self) -> Option<&Person> {
         self.person.as_ref().filter(|person| person.follows_rule)
+    }
+
+    /// The tokens that its record names as its source, the nearest first.
+    pub fn lineage(&self) -> impl Iterator<Item = TokenId> {
+        self.ancestors().iter().rev().chain(&self.creators).copied()
     }
 
     /// The tokens that it descends from, the first one first.

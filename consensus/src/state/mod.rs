@@ -39,4 +39,4 @@ pub use read::ReadError;
 pub(crate) use schema::known as known_layout;
 pub use schema::{OpenError, open, open_reader};
 pub use stop::Halt;
-pub use view::View;
+pub use view::{TokenOrigins, View};

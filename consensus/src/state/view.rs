@@ -7,6 +7,9 @@ mod migrations;
 mod room;
 mod storage;
 mod templates;
+mod tokens;
+
+pub use tokens::TokenOrigins;
 
 use super::{
     brief::{NodeBrief, VmBrief},

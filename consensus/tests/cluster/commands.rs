@@ -105,6 +105,7 @@ pub(crate) fn write_sized(n: u64, size: usize) -> Proposal {
         limits: None,
         session: None,
         person: None,
+        creators: Vec::new(),
     };
     proposal(&format!("write-{n}"), Command::CreateApiToken(Box::new(token)))
 }

@@ -109,6 +109,7 @@ pub(crate) fn api_token(n: u8, role: Role) -> ApiToken {
         limits: None,
         session: None,
         person: None,
+        creators: Vec::new(),
     }
 }
 
@@ -134,7 +135,13 @@ pub(crate) fn add_node(n: u8, token: u8) -> Command {
 
 pub(crate) fn change_version(t: u8, v: u8, newest: bool) -> Command {
     let system = GuestSystem { user: "admin".parse().ok().filter(|_| newest), ..GuestSystem::cpu_in("rocky-10-amd64") };
-    Command::ChangeTemplateVersion(VersionChange { template: template(t), version: version(v), system, newest })
+    Command::ChangeTemplateVersion(VersionChange {
+        template: template(t),
+        version: version(v),
+        system,
+        newest,
+        shared: false,
+    })
 }
 
 pub(crate) fn template_version(t: u8, v: u8) -> TemplateVersion {
@@ -151,6 +158,7 @@ pub(crate) fn template_version(t: u8, v: u8) -> TemplateVersion {
         sha512: None,
         converted: None,
         reserved_until: None,
+        only_for: None,
         system: Default::default(),
     }
 }

@@ -111,20 +111,21 @@ fn first_matching_rule_gives_the_rights() {
 }
 
 #[test]
-fn sessions_follow_their_rule_and_tokens_outlive_it() {
+fn sessions_follow_their_rule_and_tokens_end_with_it() {
     let mut bench = signed_in();
     let lead = Actor::Token(token_id(30));
     bench.by(lead.clone(), link(40)).unwrap();
     bench.by(lead, Command::CreateApiToken(api_token(41, Role::Admin).into())).unwrap();
     bench.by(Actor::Token(token_id(41)), Command::CreateApiToken(api_token(42, Role::Admin).into())).unwrap();
     bench.done(set(ISSUER));
+    bench.done(map("admins", Role::Admin, Some(2)));
+    assert_eq!(token(&bench, 42).unwrap().person.unwrap().name, "lead");
 
     bench.done(map("admins", Role::Viewer, None));
-    let [viewer, operator, admin] = [Role::Viewer, Role::Operator, Role::Admin].map(Some);
-    assert_eq!(roles(&bench, [30, 40, 31, 41, 42]), [viewer, viewer, operator, admin, admin]);
+    let [viewer, operator] = [Role::Viewer, Role::Operator].map(Some);
+    assert_eq!(roles(&bench, [30, 40, 31, 41, 42]), [viewer, viewer, operator, None, None]);
     bench.done(unmap("admins"));
-    assert_eq!(roles(&bench, [30, 40, 31, 41, 42]), [None, None, operator, admin, admin]);
-    assert_eq!(token(&bench, 42).unwrap().person.unwrap().name, "lead");
+    assert_eq!(roles(&bench, [30, 40, 31, 41, 42]), [None, None, operator, None, None]);
 
     let of_lead = EventQuery { actor: Some(ByActor::Person("lead".to_owned())), ..EventQuery::last(3) };
     let commands: Vec<_> = bench.view().events(&of_lead).unwrap().into_iter().map(|event| event.command).collect();
@@ -144,4 +145,24 @@ fn a_person_has_at_most_64_sessions() {
     assert_eq!(left, (116..180).map(token_id).collect::<Vec<_>>());
     assert!(bench.by(Actor::Token(token_id(179)), link(200)).is_err());
     assert!(token(&bench, 30).is_some());
+}
+
+#[test]
+fn tokens_outlive_a_session_but_not_its_rule_or_issuer() {
+    for end in [unmap("admins"), set("https://other.example.org"), Command::Sso(SsoCommand::SetProvider(None))] {
+        let mut bench = signed_in();
+        let by = |n| Actor::Token(token_id(n));
+        bench.by(by(30), Command::CreateApiToken(api_token(41, Role::Admin).into())).unwrap();
+        bench.by(by(41), Command::CreateApiToken(api_token(42, Role::Admin).into())).unwrap();
+        bench.by(by(30), Command::CreateJoinToken(join_token(43))).unwrap();
+        bench.by(by(30), Command::Session(SessionCommand::Close)).unwrap();
+        bench.done(Command::RevokeApiToken(token_id(41)));
+        bench.done(unmap("web"));
+        assert_eq!(token(&bench, 42).unwrap().creators, [41, 30].map(token_id));
+        assert_eq!(bench.view().token_origins().unwrap().creators(token_id(43)), [token_id(30)]);
+        assert!(bench.view().join_token(token_id(43)).unwrap().is_some());
+        bench.done(end);
+        assert_eq!((token(&bench, 42), bench.view().join_token(token_id(43)).unwrap()), (None, None));
+        assert!(token(&bench, 21).is_some(), "no person has created it");
+    }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Args {
 
 pub(super) fn original(text: &str) -> Result<FromVmQuery, NameError> {
     let (vm, snapshot) = text.split_once('@').map_or((text, None), |(vm, snapshot)| (vm, Some(snapshot)));
-    Ok(FromVmQuery { vm: vm.parse()?, snapshot: snapshot.map(str::parse).transpose()? })
+    Ok(FromVmQuery { vm: vm.parse()?, snapshot: snapshot.map(str::parse).transpose()?, shared: false })
 }
 
 pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }: Args) -> Result<(), Failure> {

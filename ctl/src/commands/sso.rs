@@ -14,7 +14,10 @@ use crate::{
     wait,
 };
 use std::{path::PathBuf, time::Duration};
-use waifud_api::sso::{Sso, SsoChanged, SsoMap, SsoUpdate};
+use waifud_api::{
+    client::{Answer, ClientError},
+    sso::{Sso, SsoChanged, SsoMap, SsoUpdate},
+};
 use waifud_model::{expiry::Life, labels::Label};
 
 #[derive(Debug, clap::Subcommand)]
@@ -61,7 +64,7 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Delete the rule for a group, end its sessions, and list the tokens that its people have created
+    /// Delete the rule for a group, and end its sessions and the tokens that its people have created
     #[command(before_help = "Examples:
   waifuctl cluster sso unmap web-team --dry-run
   waifuctl cluster sso unmap web-team")]
@@ -72,7 +75,7 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Turn single sign-on off, end its sessions, and forget the provider; the rules stay
+    /// Turn single sign-on off, end the sessions and tokens of its people, and forget the provider; the rules stay
     #[command(before_help = "Examples:
   waifuctl cluster sso unset")]
     Unset {
@@ -84,7 +87,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetArgs {
-    /// The provider's issuer URL; another one ends all sessions of people
+    /// The provider's issuer URL; another one ends all sessions and tokens of people
     #[arg(long, value_name = "URL")]
     issuer: Option<String>,
     /// The id of the cluster's client at the provider
@@ -151,7 +154,12 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Set(args) => {
             let dry_run = args.dry_run;
-            let answer = wait::accepted(client.set_sso(&args.update()?, dry_run)).await?;
+            let update = args.update()?;
+            let answer = if update.issuer.is_some() {
+                agreed(context, dry_run, async |dry_run| client.set_sso(&update, dry_run).await).await?
+            } else {
+                wait::accepted(client.set_sso(&update, dry_run)).await?
+            };
             (answer, dry_run, "the provider has passed the test".to_owned(), "ended")
         }
         Command::Map { group, role, scope, limits, position, replace, dry_run } => {
@@ -169,20 +177,23 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 confirm::agree(context, &question).await?;
             }
             let rule = SsoMap { rights: new, group, position };
-            let answer = wait::accepted(client.map_group(&rule, dry_run)).await?;
+            let answer = agreed(context, dry_run, async |dry_run| client.map_group(&rule, dry_run).await).await?;
             (answer, dry_run, format!("{} has the role {}", rule.group, rule.rights.role), "with new rights")
         }
         Command::Unmap { group, dry_run } => {
-            let answer = wait::accepted(client.unmap_group(&group, dry_run)).await?;
+            let answer = agreed(context, dry_run, async |dry_run| client.unmap_group(&group, dry_run).await).await?;
             (answer, dry_run, format!("{group} has no rule"), "ended")
         }
         Command::Unset { dry_run } => {
-            (wait::accepted(client.unset_sso(dry_run)).await?, dry_run, "single sign-on is off".to_owned(), "ended")
+            let answer = agreed(context, dry_run, async |dry_run| client.unset_sso(dry_run).await).await?;
+            (answer, dry_run, "single sign-on is off".to_owned(), "ended")
         }
     };
     let changed = context.value(answer);
-    let SsoChanged { sso, sessions, tokens, warnings } = &changed;
+    let SsoChanged { sso, sessions, tokens, revoked, revoked_join_tokens, warnings } = &changed;
     let done = if *sessions == 0 { done } else { format!("{done}; sessions {effect}: {sessions}") };
+    let revoked = revoked.len() + revoked_join_tokens.len();
+    let done = if revoked == 0 { done } else { format!("{done}; tokens revoked: {revoked}") };
     if dry_run {
         context.hint(&format!("nothing is changed. Without --dry-run: {done}"));
     } else {
@@ -197,6 +208,25 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
         ));
     }
     Ok(())
+}
+
+/// Makes a change. If it revokes tokens, they are listed first, and the user must agree. The argument of `change` is `dry_run`.
+async fn agreed(
+    context: &Context,
+    dry_run: bool,
+    change: impl AsyncFn(bool) -> Result<Answer<SsoChanged>, ClientError>,
+) -> Result<Answer<SsoChanged>, Failure> {
+    let plan = change(true).await?;
+    let SsoChanged { revoked, revoked_join_tokens, .. } = &plan.value;
+    super::revoke::announce(revoked, revoked_join_tokens);
+    if dry_run {
+        return Ok(plan);
+    }
+    if !revoked.is_empty() || !revoked_join_tokens.is_empty() {
+        confirm::agree(context, "People have created these tokens with the rights that they lose. Revoke them?")
+            .await?;
+    }
+    wait::accepted(change(false)).await
 }
 
 fn show(context: &Context, whole: &impl serde::Serialize, sso: &Sso) -> Result<(), Failure> {

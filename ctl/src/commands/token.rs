@@ -1,12 +1,12 @@
 //! `token`: manages API tokens.
 
 use super::{
-    revoke::would_revoke,
+    revoke::{self, Who},
     rights_args::{Limits, RoleArg, rights},
 };
-use crate::{complete, confirm, context::Context, exit::Failure, output::Select, time::parse_validity, wait};
-use std::{cmp::Reverse, time::Duration};
-use waifud_api::{exit::Exit, token::LimitedTokenCreate};
+use crate::{complete, context::Context, exit::Failure, output::Select, time::parse_validity, wait};
+use std::time::Duration;
+use waifud_api::token::LimitedTokenCreate;
 use waifud_model::{ids::TokenId, labels::Label};
 
 #[derive(Debug, clap::Subcommand)]
@@ -40,19 +40,25 @@ pub(crate) enum Command {
   waifuctl token list
   waifuctl token list role=admin")]
     List(Select),
-    /// Revoke a token
+    /// Revoke a token, and after a question those that it has created
     #[command(before_help = "Examples:
   waifuctl token revoke 0000000000000001
   waifuctl token revoke 0000000000000001 --dry-run
   waifuctl token revoke --person NAME")]
     Revoke {
         /// Token id
-        #[arg(add = complete::tokens(), required_unless_present = "person")]
+        #[arg(add = complete::tokens(), required_unless_present_any = ["person", "subject"])]
         id: Option<TokenId>,
         /// Revoke all sessions of this person of single sign-on, and all tokens that they have created
         #[arg(long, value_name = "NAME", conflicts_with = "id")]
         person: Option<String>,
-        /// Only show the token
+        /// The same, by the provider's id of the person; for people who have the same name
+        #[arg(long, conflicts_with_all = ["id", "person"])]
+        subject: Option<String>,
+        /// Leave the tokens valid that it has created
+        #[arg(long, conflicts_with_all = ["person", "subject"])]
+        keep_created: bool,
+        /// Only show the tokens
         #[arg(long)]
         dry_run: bool,
     },
@@ -74,38 +80,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let tokens = context.value(context.client.api_tokens().await?);
             context.out.list(&select.keep(tokens)?)
         }
-        Command::Revoke { id: Some(id), dry_run: true, .. } => {
-            let tokens = context.value(context.client.api_tokens().await?);
-            would_revoke(context, tokens, id, "waifuctl token list")
+        Command::Revoke { id: Some(id), keep_created, dry_run, .. } => {
+            revoke::one(context, id, keep_created, dry_run).await
         }
-        Command::Revoke { id: Some(id), .. } => revoke(context, id).await,
-        Command::Revoke { person, dry_run, .. } => revoke_all_of(context, person.unwrap_or_default(), dry_run).await,
+        Command::Revoke { person, subject, dry_run, .. } => {
+            let who = subject.map_or_else(|| Who::Name(person.unwrap_or_default()), Who::Subject);
+            revoke::of_person(context, who, dry_run).await
+        }
     }
-}
-
-async fn revoke(context: &Context, id: TokenId) -> Result<(), Failure> {
-    context.value(wait::accepted(context.client.revoke_api_token(id)).await?);
-    context.progress.done(&format!("{id} is revoked"), "");
-    Ok(())
-}
-
-async fn revoke_all_of(context: &Context, person: String, dry_run: bool) -> Result<(), Failure> {
-    let mut tokens = context.value(context.client.api_tokens().await?);
-    tokens.retain(|token| token.person.as_ref() == Some(&person));
-    if tokens.is_empty() {
-        let message = format!("{person} has no session and no token; the case of letters counts");
-        return Err(Failure::ended(Exit::NotFound, message, "waifuctl token list"));
-    }
-    context.out.list(&tokens)?;
-    if dry_run {
-        return Ok(());
-    }
-    confirm::agree(context, "Revoke all of these?").await?;
-    // A session takes those with it that descend from it. So the newest goes first.
-    tokens.sort_by_key(|token| Reverse(token.created_at));
-    for token in tokens {
-        revoke(context, token.id).await?;
-    }
-    context.hint("They can sign in again, unless you block them at the provider. waifuctl audit --by person:NAME shows what they have done.");
-    Ok(())
 }

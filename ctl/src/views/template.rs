@@ -80,6 +80,7 @@ impl Row for VersionRow {
         Column::wide("LEAST_CPU"),
         Column::wide("FIRMWARE"),
         Column::wide("OS"),
+        Column::wide("SHARED"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -96,6 +97,7 @@ impl Row for VersionRow {
             version.sha256.to_string().into(),
         ];
         cells.extend(version.system().fields().map(|(_, value)| Cell::from(value.as_deref().unwrap_or("-"))));
+        cells.push(if version.only_for.is_some() { "no" } else { "yes" }.into());
         cells
     }
 
@@ -166,8 +168,8 @@ mod tests {
         let wide = out(Some(Format::Wide)).list_text(&templates).unwrap();
         assert!(wide.contains("  qcow2   24 MiB  all"), "the remedy for a CD that is no ISO names this column: {wide}");
         expect![[r#"
-            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU  FIRMWARE  OS
-            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -          -         -
+            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU  FIRMWARE  OS  SHARED
+            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -          -         -   yes
         "#]].assert_eq(&out(Some(Format::Wide)).list_text(&[VersionRow(version())]).unwrap());
     }
 }

@@ -49,6 +49,9 @@ impl Row for ApiToken {
         Column::text("CREATED"),
         Column::wide("BRIDGES"),
         Column::wide("LIMITS"),
+        Column::wide("KIND"),
+        Column::wide("CREATOR"),
+        Column::wide("SUBJECT"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -62,6 +65,9 @@ impl Row for ApiToken {
             style.since(Some(self.created_at)).into(),
             if self.bridges.is_some() { style.words(bridges(&rights)).into() } else { "all".into() },
             style.words(limits(&rights, style)).into(),
+            if self.session { "session" } else { "token" }.into(),
+            self.creators.first().map_or_else(|| "-".to_owned(), ToString::to_string).into(),
+            self.subject.as_deref().unwrap_or("-").into(),
         ]
     }
 
@@ -174,7 +180,7 @@ mod tests {
             });
             token.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             let cells = serde_json::from_value::<ApiToken>(token).unwrap().cells(&style(true));
-            cells[6..].iter().map(|cell| cell.text.clone()).collect::<Vec<_>>()
+            cells[6..8].iter().map(|cell| cell.text.clone()).collect::<Vec<_>>()
         };
         assert_eq!(last(serde_json::json!({})), ["all", "-"]);
         assert_eq!(last(serde_json::json!({ "bridges": [], "max_vms": 20 })), ["-", "vms=20"]);

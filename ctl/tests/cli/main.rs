@@ -18,5 +18,6 @@ mod schema;
 mod scripts;
 mod selection;
 mod terminal;
+mod tokens;
 mod trials;
 mod waits;

@@ -40,6 +40,10 @@ async fn snapshots_are_limited_protected_and_kept_before_a_recreation() -> Resul
     }
     ctl(&cluster, "unprotect web")?;
     ctl(&cluster, "template add saved --from-vm web@s1")?;
+    ctl(&cluster, "template add common --from-vm web@s1 --shared")?;
+    for (name, is_hidden) in [("saved", true), ("common", false)] {
+        assert_eq!(cluster.client(1).template(&name.parse()?).await?.value.versions[0].only_for.is_some(), is_hidden);
+    }
     ctl(&cluster, "create -t saved -n other -m 64M -N n3 --no-start")?;
 
     if !["xfs", "btrfs"].contains(&cluster.host(2).exec("stat", ["-fc", "%T", "/var/lib/waifud"])?.trim()) {

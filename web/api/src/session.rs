@@ -11,6 +11,10 @@ use waifud_model::{expiry::Life, firewall::Outside, labels::Labels, token::Role}
 pub struct Session {
     /// The name to show for the signed-in user.
     pub name: String,
+    /// The id of its token. Absent on a node's local socket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub token_id: Option<waifud_model::ids::TokenId>,
     /// The name of the person, if they signed in by single sign-on or created the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,

@@ -191,6 +191,9 @@ pub struct FromVmQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<String>)]
     pub snapshot: Option<SnapshotName>,
+    /// Let every token see and use it. By default, a token with a scope does so only if it can see the VM now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
 }
 
 /// What smaller retention rules delete now.

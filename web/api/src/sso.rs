@@ -117,8 +117,14 @@ pub struct SsoChanged {
     pub sso: Sso,
     /// How many sessions it has ended, or given other rights.
     pub sessions: u32,
-    /// The tokens that people have created with the rights that it takes or changes. They stay valid.
+    /// The tokens that people have created with the rights that it takes, and that stay valid. Empty from feature level 5.
     pub tokens: Vec<ApiToken>,
+    /// Those that it revokes, from feature level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked: Vec<ApiToken>,
+    /// The join tokens that it revokes for the same reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_join_tokens: Vec<crate::token::JoinToken>,
     /// What the test of the provider has found that may prevent sign-ins.
     pub warnings: Vec<String>,
 }

@@ -94,6 +94,11 @@ with_system! {
         /// Until then it does not count as unused, because a deleted VM that used it may come back.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub reserved_until: Option<Time>,
+        /// The labels of the VM whose disk it is. A token with a scope sees it only if it could see that VM. Absent if every
+        /// token sees it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
+        pub only_for: Option<waifud_model::labels::Labels>,
         /// When it was added.
         pub added_at: Time,
         /// Why only one node has the image, or that no checksum confirms it. Only in the answer that added it.
@@ -161,6 +166,9 @@ with_system! {
         /// Make it the newest version, which new VMs get.
         #[serde(default)]
         pub newest: bool,
+        /// Let every token see and use it, although it is the disk of a VM. This needs feature level 5.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub shared: bool,
     } described by schema
 }
 

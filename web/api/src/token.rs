@@ -67,6 +67,13 @@ pub struct JoinToken {
     pub expires_at: Time,
     /// When it was made.
     pub created_at: Time,
+    /// The provider's id of the person behind it. Unlike their name, it never changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The token that created it, then all those behind that one. Some may be gone. Only in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub creators: Vec<TokenId>,
 }
 
 /// An API token to create, without bridges and a quota. Programs write all its fields, so it gets no new ones.
@@ -199,6 +206,16 @@ pub struct ApiToken {
     /// The person who signed in by single sign-on, or who created the token in such a session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
+    /// The provider's id of the person behind it. Unlike their name, it never changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The token that created it, then all those behind that one. Some may be gone. Only in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub creators: Vec<TokenId>,
+    /// Whether it is the session of a browser or of a login. It ends with the token from which it was opened.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub session: bool,
     /// Its role, which decides what it allows.
     #[schema(value_type = schema::Role)]
     pub role: Role,

@@ -133,6 +133,7 @@ fn template_json_is_stable() {
         least_cpu: None,
         firmware: None,
         reserved_until: None,
+        only_for: None,
         template: debian(),
         version: Blake3([1; 32]),
         sha256: Sha256([2; 32]),
@@ -249,7 +250,14 @@ fn cluster_json_is_stable() {
 
 #[test]
 fn token_json_is_stable() {
-    let info = JoinToken { id: TokenId::from_random(5), uses_left: 1, expires_at: at(3600), created_at: at(0) };
+    let info = JoinToken {
+        id: TokenId::from_random(5),
+        uses_left: 1,
+        expires_at: at(3600),
+        created_at: at(0),
+        subject: None,
+        creators: Vec::new(),
+    };
     check(
         &JoinTokenCreated { token: "waifu1…".to_owned(), info },
         expect![[r#"
@@ -267,6 +275,9 @@ fn token_json_is_stable() {
         id: TokenId::from_random(6),
         description: "laptop".to_owned(),
         person: None,
+        subject: None,
+        creators: Vec::new(),
+        session: false,
         role: Role::Operator,
         expires_at: None,
         created_at: at(0),

@@ -164,7 +164,8 @@ pub(super) fn verify(token: &str, keys: &Keys, expected: &Expected<'_>) -> Resul
     }
 }
 
-fn signed(token: &str, keys: &Keys) -> Result<Claims, Refusal> {
+/// The claims of a JWT that the provider has signed.
+pub(super) fn signed(token: &str, keys: &Keys) -> Result<Claims, Refusal> {
     #[derive(Deserialize)]
     struct Header {
         alg: String,
@@ -198,7 +199,11 @@ fn signed(token: &str, keys: &Keys) -> Result<Claims, Refusal> {
 pub(super) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
         Some(Value::String(one)) => vec![one.clone()],
-        Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        Some(Value::Array(list)) => {
+            // Some providers send the ids of groups as numbers.
+            let text = |item: &Value| item.as_str().map(str::to_owned).or(item.as_number().map(ToString::to_string));
+            list.iter().filter_map(text).collect()
+        }
         Some(Value::Object(object)) => object.keys().cloned().collect(),
         _ => Vec::new(),
     }

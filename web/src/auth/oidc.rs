@@ -69,7 +69,7 @@ impl OidcError {
             Self::Issuer(own, _) => return format!("waifuctl cluster sso set --issuer {own}"),
             Self::NoKey => Refusal::Unsigned.remedy(),
             Self::Client(_) => {
-                "copy both from the provider: waifuctl cluster sso set --client-id ID --secret-file FILE; for a public client, the file is empty"
+                "copy both from the provider: waifuctl cluster sso set --client-id ID --secret-file FILE; for a public client, the file is empty. Authentik also answers so while it lacks the redirect URIs"
             }
             Self::Refused(_) => "sign in again; if that fails too, the provider's log has the reason",
             Self::Token(refusal) => refusal.remedy(),
@@ -96,6 +96,8 @@ pub(crate) struct Identity {
     pub(crate) name: String,
     /// The error has the claims that came instead.
     pub(crate) groups: Result<Vec<String>, Vec<String>>,
+    /// Their address, if it was among the groups and the provider says that nobody has verified it.
+    pub(crate) unverified: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -185,26 +187,41 @@ impl<'a> Connection<'a> {
         let tokens = self.redeem(code, browser).await?;
         let Provider { issuer, client_id, groups_claim, .. } = self.provider;
         let expected = Expected { issuer, client_id, nonce: &browser.nonce, now };
-        let mut claims = id_token::verify(&tokens.id_token, &self.keys().await?, &expected)?;
+        let keys = self.keys().await?;
+        let mut claims = id_token::verify(&tokens.id_token, &keys, &expected)?;
+        let mut unverified = Vec::from_iter(unverified_address(&claims));
         // Authelia and others keep these out of the ID token.
         let lacks = claim(&claims, groups_claim).is_none() || !NAMES.iter().any(|name| claims.contains_key(*name));
+        let lacks = lacks || groups_claim == "email" && !claims.contains_key("email_verified");
         if let Some(url) = self.configuration.userinfo_endpoint.as_ref().filter(|_| lacks) {
             let reply = send(self.http.get(secure(url)?).bearer_auth(&tokens.access_token)).await?;
-            let mut more: Claims = reply.json("no claims in JSON")?;
+            let kind = reply.headers.get(header::CONTENT_TYPE);
+            let mut more: Claims = if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/jwt")) {
+                let signed = id_token::signed(String::from_utf8_lossy(&reply.body).trim(), &keys);
+                signed.map_err(|why| reply.unexpected(&format!("a JWT that {why}")))?
+            } else {
+                reply.json("no claims in JSON")?
+            };
             if more.get("sub") != claims.get("sub") {
                 return Err(reply.unexpected("the claims of another person"));
             }
+            unverified.extend(unverified_address(&more));
             more.append(&mut claims);
             claims = more;
+            unverified.extend(unverified_address(&claims));
         }
+        // Anyone may have entered such an address, in whichever claim it comes.
+        let is_unverified = |text: &str| unverified.iter().any(|address| address.eq_ignore_ascii_case(text.trim()));
         let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.trim().is_empty());
         let subject = text("sub").unwrap_or_default();
-        let name = NAMES.into_iter().find_map(text).unwrap_or(subject);
-        let groups = claim(&claims, groups_claim).map(|groups| id_token::texts(Some(groups)));
+        let name = NAMES.into_iter().filter_map(text).find(|name| !is_unverified(name)).unwrap_or(subject);
+        let mut groups = claim(&claims, groups_claim).map(|groups| id_token::texts(Some(groups)));
+        let left_out = groups.as_mut().and_then(|groups| groups.extract_if(.., |group| is_unverified(group)).last());
         Ok(Identity {
             subject: subject.to_owned(),
             name: name.trim().chars().filter(|character| !character.is_control()).take(64).collect(),
             groups: groups.ok_or_else(|| claims.keys().cloned().collect()),
+            unverified: left_out,
         })
     }
 
@@ -222,7 +239,12 @@ impl<'a> Connection<'a> {
 
     /// False if the provider refuses to send browsers back to this one's address. Not every provider says so at once.
     pub(crate) async fn may_return(&self, browser: &Browser) -> Result<bool, OidcError> {
-        Ok(send(self.http.get(self.page(&browser.nonce, browser)?)).await?.status != StatusCode::BAD_REQUEST)
+        let reply = send(self.http.get(self.page(&browser.nonce, browser)?)).await?;
+        // Pocket ID redirects to its page for errors.
+        let location = reply.headers.get(header::LOCATION).and_then(|location| location.to_str().ok());
+        let is_error =
+            location.and_then(|location| location.split('?').next()).is_some_and(|path| path.ends_with("/error"));
+        Ok(reply.status != StatusCode::BAD_REQUEST && !is_error)
     }
 
     /// Says so if the provider's clock differs enough to refuse its tokens.
@@ -236,7 +258,19 @@ impl<'a> Connection<'a> {
         send(self.http.get(secure(&self.configuration.jwks_uri)?)).await?.json("no keys")
     }
 
+    /// The provider lists the ways to send the secret that it knows, but may allow each client only one of them.
     async fn redeem(&self, code: &str, browser: &Browser) -> Result<Tokens, OidcError> {
+        let methods = self.configuration.token_endpoint_auth_methods_supported.as_ref();
+        let offers = |name: &str| methods.map(|all| all.iter().any(|method| method == name));
+        let in_header = offers("client_secret_basic").unwrap_or(true);
+        let has_other_way = in_header && self.provider.secret.is_some() && offers("client_secret_post") == Some(true);
+        match self.redeem_with(code, browser, in_header).await {
+            Err(OidcError::Client(_)) if has_other_way => self.redeem_with(code, browser, false).await,
+            answer => answer,
+        }
+    }
+
+    async fn redeem_with(&self, code: &str, browser: &Browser, in_header: bool) -> Result<Tokens, OidcError> {
         let mut url = secure(&self.configuration.token_endpoint)?;
         let mut request = self.http.post(url.clone()).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut form = |pairs: &[(&str, &str)]| {
@@ -249,12 +283,10 @@ impl<'a> Connection<'a> {
             ("redirect_uri", &browser.redirect_uri),
             ("code_verifier", &browser.verifier),
         ];
-        let methods = self.configuration.token_endpoint_auth_methods_supported.as_ref();
-        let takes_basic = methods.is_none_or(|all| all.iter().any(|method| method == "client_secret_basic"));
         let id = self.provider.client_id.as_str();
         match self.provider.secret.as_deref() {
             // RFC 6749, 2.3.1: both are encoded as in a form first.
-            Some(secret) if takes_basic => {
+            Some(secret) if in_header => {
                 let [id, secret] = [id, secret].map(|text| form(&[("", text)]).split_off(1));
                 request = request.basic_auth(id, Some(secret));
             }
@@ -280,6 +312,13 @@ impl<'a> Connection<'a> {
 pub(crate) fn reason(error: &str, description: Option<&str>) -> String {
     let text = description.map_or_else(|| error.to_owned(), |description| format!("{description} ({error})"));
     text.chars().filter(|character| !character.is_control()).take(300).collect()
+}
+
+/// The address, if the provider says that it is not verified. Some send that as a text, and some never send it.
+fn unverified_address(claims: &Claims) -> Option<String> {
+    let verified = claims.get("email_verified")?;
+    let address = claims.get("email")?.as_str()?;
+    (*verified == false || *verified == "false").then(|| address.trim().to_owned())
 }
 
 /// A claim by its name, or by a path with dots.

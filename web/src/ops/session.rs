@@ -38,12 +38,14 @@ pub(crate) async fn show(app: &App, Caller { actor, role, scope }: Caller, cooki
     let (outside, max_life) = (limits.outside, limits.life.map(Life::Seconds));
     let ends_at_sign_out = token.as_ref().is_some_and(|token| token.session.is_some());
     let person = token.as_ref().and_then(|token| token.person.clone()).map(|person| person.name);
+    let token_id = token.as_ref().map(|token| token.id);
     let name = match token.map(|token| token.description).filter(|description| !description.is_empty()) {
         Some(description) => description,
         None => app.consensus.read(move |view| view::actor_text(view, actor)).await?,
     };
     Ok(Session {
         name,
+        token_id,
         person,
         role,
         scope: scope.labels().clone(),

@@ -113,7 +113,7 @@ fn with_way_out(error: ControlError) -> ControlError {
 fn mapped_groups(
     sso: &Sso,
     provider: &Provider,
-    Identity { name, groups, .. }: &Identity,
+    Identity { name, groups, unverified, .. }: &Identity,
 ) -> Result<Vec<String>, Failure> {
     let listed = |all: &[String]| {
         let mut named: Vec<_> = all.iter().take(NAMED_MAX).map(|one| format!("{:?}", cut(one))).collect();
@@ -122,6 +122,14 @@ fn mapped_groups(
     };
     let groups = groups.as_ref().map_err(|claims| {
         let claim = &provider.groups_claim;
+        // Entra ID sends this in place of more than 200 groups.
+        if claims.iter().any(|sent| sent == "_claim_names") {
+            return refused(
+                format!("the account {name} has no access: it is in more groups than the provider sends"),
+                "ask an admin to let the provider send only the groups of this application, or to give you a role in it \
+                 and run waifuctl cluster sso set --groups-claim roles",
+            );
+        }
         refused(
             format!(
                 "the account {name} has no access: the provider has sent no claim {claim:?}, only {}",
@@ -133,6 +141,11 @@ fn mapped_groups(
     })?;
     let mapped: Vec<_> =
         sso.rules.iter().map(|rule| &rule.group).filter(|group| groups.contains(group)).cloned().collect();
+    if let Some(address) = unverified.as_deref().filter(|_| mapped.is_empty()) {
+        let detail =
+            format!("the account {name} has no access: the provider has not verified its address {}", cut(address));
+        return Err(refused(detail, "verify the address at the provider, and sign in again"));
+    }
     let why = match groups.as_slice() {
         _ if !mapped.is_empty() => return Ok(mapped),
         [] => "they are in no group".to_owned(),

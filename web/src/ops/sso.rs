@@ -92,14 +92,15 @@ async fn test(app: &App, provider: &Provider) -> Result<Vec<String>, Failure> {
     let connection = &Connection::to(provider).await?;
     let origins = view::sso::origins(app, Some(provider)).await?;
     let browsers: Vec<_> = origins.iter().map(|origin| browser(app, provider, origin, "")).collect();
-    if let Some(first) = browsers.first() {
-        connection.test(first).await?;
+    let asked = stream::iter(browsers)
+        .map(|browser| async move { connection.may_return(&browser).await.map(|may| (may, browser)) });
+    let asked: Vec<_> = asked.buffered(8).collect().await;
+    let asked: Vec<_> = asked.into_iter().collect::<Result<_, _>>()?;
+    // Authentik answers an unknown redirect URI as it does a wrong secret.
+    if let Some((_, browser)) = asked.iter().find(|(may, _)| *may).or(asked.first()) {
+        connection.test(browser).await?;
     }
-    let asked = stream::iter(browsers).map(|browser| async move {
-        connection.may_return(&browser).await.map(|may| (!may).then_some(browser.redirect_uri))
-    });
-    let refused: Vec<_> = asked.buffered(8).collect().await;
-    let refused: Vec<String> = refused.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
+    let refused: Vec<_> = asked.into_iter().filter(|(may, _)| !may).map(|(_, browser)| browser.redirect_uri).collect();
     let refused = (!refused.is_empty())
         .then(|| format!("the provider refuses these redirect URIs; add them to its client: {}", refused.join(" ")));
     Ok(connection.wrong_clock(app.clock.now()).into_iter().chain(refused).collect())
@@ -147,6 +148,13 @@ pub(crate) async fn change(
     dry_run: bool,
 ) -> Result<Done<SsoChanged>, Failure> {
     let (before, mut tokens) = app.consensus.read(|view| Ok((view.sso()?, view.api_tokens()?))).await?;
+    let planned = command.clone();
+    // A command that will be refused takes nothing.
+    let taken = app.consensus.read(move |view| match view.try_sso(&planned)? {
+        Ok(after) => Ok((view.tokens_taken(&view.sso()?, &after)?, view.level()?)),
+        Err(_) => Ok(Default::default()),
+    });
+    let ((api, join), feature_level) = taken.await?;
     let (after, done) = if dry_run {
         (settings_after(app, author, &command).await?, Done::unchanged(&app.consensus, ()))
     } else {
@@ -159,18 +167,21 @@ pub(crate) async fn change(
     tokens.retain(|token| !token.has_expired(now));
     let loses_issuer = before.issuer().is_some() && before.issuer() != after.issuer();
     let is_affected = |token: &&ApiToken| {
-        token.person.as_ref().is_some_and(|person| {
+        token.signed_in().is_some_and(|person| {
             let old = before.rule_of(person);
             old.is_some() && (old != after.rule_of(person) || loses_issuer)
         })
     };
-    let (sessions, lasting): (Vec<_>, Vec<_>) =
-        tokens.iter().filter(is_affected).partition(|token| token.signed_in().is_some());
-    let sessions = sessions.iter().fold(0, |count, _| count + 1);
-    let lasting = lasting.into_iter().filter(|token| token.session.is_none()).map(view::api_token).collect();
+    let sessions = tokens.iter().filter(is_affected).fold(0, |count, _| count + 1);
+    let api =
+        api.iter().filter(|token| token.session.is_none() && !token.has_expired(now)).map(view::api_token).collect();
+    let join =
+        join.iter().filter(|token| token.uses_left > 0 && token.expires_at > now).map(view::join_token).collect();
+    let (lasting, revoked, revoked_join_tokens) =
+        if feature_level >= level::FIFTH { (Vec::new(), api, join) } else { (api, Vec::new(), Vec::new()) };
     let remaining = if before.issuer() == after.issuer() { tokens.as_slice() } else { &[] };
     let sso = view::sso::wire(app, &after, remaining).await?;
-    Ok(done.map(|()| SsoChanged { sso, sessions, tokens: lasting, warnings: Vec::new() }))
+    Ok(done.map(|()| SsoChanged { sso, sessions, tokens: lasting, revoked, revoked_join_tokens, warnings: Vec::new() }))
 }
 
 /// Whether people can sign in at this node. None if single sign-on is off.

@@ -18,7 +18,13 @@ pub(crate) async fn run(
     let selector = TemplateSelector { name: template.clone(), version: update.version.clone() };
     let committed = match find(app, selector, expect).await {
         Ok(version) => {
-            let change = VersionChange { template, version, system: update.system(), newest: update.newest };
+            let change = VersionChange {
+                template,
+                version,
+                system: update.system(),
+                newest: update.newest,
+                shared: update.shared,
+            };
             author.propose(&app.consensus, Command::ChangeTemplateVersion(change)).await?
         }
         Err(failure) => author.replay_or(&app.consensus, failure).await?,
@@ -32,7 +38,8 @@ pub(crate) async fn run(
 pub(super) async fn find(app: &App, selector: TemplateSelector, expect: IfRevision) -> Result<Blake3, Failure> {
     expect.settle(&app.consensus).await?;
     let read = app.consensus.read(move |view| {
-        let found = view::resolve_template(view, &selector)?;
+        // Only tokens without a scope change templates.
+        let found = view::resolve_template(view, &Default::default(), &selector)?;
         Ok((found, view.template_versions(&selector.name)?))
     });
     let (found, versions) = read.await?;

@@ -59,6 +59,7 @@ pub(crate) async fn create(
         limits,
         session: None,
         person: None,
+        creators: Vec::new(),
     };
     let info = view::api_token(&record);
     let index = author.propose_token(&app.consensus, id, Command::CreateApiToken(Box::new(record))).await?;
@@ -98,6 +99,16 @@ pub(crate) async fn absent(app: &App) -> Result<Vec<NodeName>, Failure> {
     let observed = app.observed();
     let absent = nodes.into_iter().filter(|node| node.id != app.node && !observed.takes_part(node.id));
     Ok(absent.map(|node| node.name).collect())
+}
+
+/// The valid API tokens and join tokens that go back to this one, without sessions.
+pub(crate) async fn created_by(app: &App, id: TokenId) -> Result<Vec<TokenId>, Failure> {
+    let read = app.consensus.read(|view| Ok((view.api_tokens()?, view.join_tokens()?, view.token_origins()?)));
+    let (api, join, origins) = read.await?;
+    let now = app.clock.now();
+    let api = api.iter().filter(|token| token.session.is_none() && !token.has_expired(now)).map(|token| token.id);
+    let join = join.iter().filter(|token| token.uses_left > 0 && token.expires_at > now).map(|token| token.id);
+    Ok(api.chain(join).filter(|other| origins.creators(*other).contains(&id)).collect())
 }
 
 pub(crate) async fn revoke(app: &App, author: &Author, id: TokenId) -> Result<Done<()>, Failure> {

@@ -126,8 +126,17 @@ async fn fresh_image(
         }
         .into());
     }
-    let selector = template.unwrap_or_else(|| vm.spec.image.template.clone().into());
-    let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
+    let own = template.is_none().then(|| vm.spec.image.clone());
+    let (selector, scope) = (template.unwrap_or_else(|| vm.spec.image.template.clone().into()), scope.clone());
+    let found = look_up(app, move |view| {
+        // A VM that an administrator has created from a hidden version starts anew from that one.
+        let own = own.as_ref().map(|own| view.template_version(&own.template, own.version)).transpose()?.flatten();
+        match own.filter(|own| !own.is_visible_to(&scope)) {
+            Some(hidden) => Ok(Ok(hidden)),
+            None => view::resolve_template(view, &scope, &selector),
+        }
+    });
+    let version = found.await??;
     hardware::check_image(app, &vm, &version).await?;
     Ok((vm, node, image_of(&version)))
 }
@@ -201,7 +210,7 @@ pub(crate) async fn update(
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
     let upgrades = update.upgrade_hardware;
-    let mut change = Box::new(resolved(app, update).await?);
+    let mut change = Box::new(resolved(app, &author.scope, update).await?);
     let committed = match find(app, &author.scope, name).await? {
         Ok((vm, _)) => {
             complete(app, &author.scope, &mut change, &vm, upgrades).await?;
@@ -278,7 +287,7 @@ pub(crate) async fn preview_update(
 ) -> Result<VmUpdatePreview, Failure> {
     let scope = &caller.scope;
     let upgrades = update.upgrade_hardware;
-    let mut change = resolved(app, update).await?;
+    let mut change = resolved(app, scope, update).await?;
     let (vm, node) = find(app, scope, name).await?.map_err(ControlError::Missing)?;
     complete(app, scope, &mut change, &vm, upgrades).await?;
     let (id, before) = (vm.id, vm.spec);
@@ -300,10 +309,11 @@ pub(crate) async fn preview_update(
 }
 
 /// The update with its templates resolved to versions.
-async fn resolved(app: &App, update: VmUpdate) -> Result<VmChange, Failure> {
+async fn resolved(app: &App, scope: &Scope, update: VmUpdate) -> Result<VmChange, Failure> {
     let resolve = async |given: Option<Option<TemplateSelector>>| {
         let Some(Some(selector)) = given else { return Ok(if given.is_some() { Patch::Clear } else { Patch::Keep }) };
-        let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
+        let scope = scope.clone();
+        let version = look_up(app, move |view| view::resolve_template(view, &scope, &selector)).await??;
         Ok::<_, Failure>(Patch::Set(image_of(&version)))
     };
     let (cd, drivers_cd) = (resolve(update.cd).await?, resolve(update.drivers_cd).await?);

@@ -115,6 +115,7 @@ pub(crate) async fn to_template(
     vm: &Vm,
     snapshot: Option<SnapshotName>,
     name: TemplateName,
+    shared: bool,
 ) -> Result<Done<template::TemplateVersion>, Failure> {
     let Original { snapshot, disks, version } = original(app, vm, snapshot.as_ref()).await?;
     let owner = vm.node;
@@ -124,18 +125,25 @@ pub(crate) async fn to_template(
         os: Some(vm.spec.hardware.os).filter(|os| !os.is_other()),
         ..version.map(|version| version.guest()).unwrap_or_default()
     };
+    let can_hide = app.consensus.check_level(level::FIFTH).is_ok();
+    let only_for = (!shared && can_hide).then(|| vm.spec.labels.clone());
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), "to a template", author.person());
     let work = async {
         let disk = app.storage.export(&task, vm.id, snapshot).await.map_err(failure_of(vm))?;
         let image =
             task.cancellable(app.images.import(disk, None)).await.map_err(|end| failure_of(vm)(end.into()))??;
-        let new = NewImage { image, source: Source::Upload, file_name: String::new(), system };
+        let new = NewImage { image, source: Source::Upload, file_name: String::new(), system, only_for };
         let (bus, model) = (vm.spec.hardware.disk_bus, vm.spec.hardware.card_model);
         let warning = (!bus.is_virtio() || !model.is_virtio()).then(|| {
             format!("VMs from it get virtio; if its system lacks those drivers, create them with --disk-bus {bus} --card-model {model}")
         });
         Ok(versions::record(app, author, name, new).await?.map(|mut version| {
             version.warnings.extend(warning);
+            if !shared && !can_hide {
+                version
+                    .warnings
+                    .push("every token can use it, because the cluster is below feature level 5".to_owned());
+            }
             version
         }))
     };

@@ -209,11 +209,13 @@ async fn decide(
     super::references::check_start_order(app, scope, &Default::default(), &request.start_after).await?;
     let selector = request.template.clone();
     let cds = [request.cd.clone(), request.drivers_cd.clone().filter(|cd| cd.name != TemplateName::none())];
+    let seen_by = scope.clone();
     let found = look_up(app, move |view| {
-        let [cd, drivers] = cds.each_ref().map(|cd| cd.as_ref().map(|cd| view::resolve_template(view, cd)).transpose());
+        let resolve = |selector| view::resolve_template(view, &seen_by, selector);
+        let [cd, drivers] = cds.each_ref().map(|cd| cd.as_ref().map(resolve).transpose());
         let (cd, drivers) = (cd?.transpose(), drivers?.transpose());
         let usual_drivers = windows::DRIVERS.parse().ok().map(|name| view.newest_version(&name)).transpose()?.flatten();
-        Ok(view::resolve_template(view, &selector)?.and_then(|version| Ok((version, [cd?, drivers?, usual_drivers]))))
+        Ok(resolve(&selector)?.and_then(|version| Ok((version, [cd?, drivers?, usual_drivers]))))
     });
     let (mut version, cds) = found.await??;
     version.system.os = stated.os.or(version.system.os);

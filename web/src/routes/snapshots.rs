@@ -194,12 +194,12 @@ pub(super) async fn to_template(
     Operator(caller): Operator,
     request: OwnerRequest,
     Path(name): Path<TemplateName>,
-    Query(FromVmQuery { vm, snapshot }): Query<FromVmQuery>,
+    Query(FromVmQuery { vm, snapshot, shared }): Query<FromVmQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let author = caller.author(key);
     let work = async move |app, vm| {
-        Ok(changed(StatusCode::CREATED, vm_copy::to_template(&app, &author, &vm, snapshot, name).await?))
+        Ok(changed(StatusCode::CREATED, vm_copy::to_template(&app, &author, &vm, snapshot, name, shared).await?))
     };
     request.answer(&caller, vm.into(), work).await
 }

@@ -41,11 +41,11 @@ use waifud_model::name::TemplateName;
     params(PageQuery::<TemplateName>),
     responses((status = 200, body = Vec<Template>)))]
 pub(super) async fn list(
-    _: Viewer,
+    Viewer(caller): Viewer,
     State(app): State<App>,
     Query(query): Query<PageQuery<TemplateName>>,
 ) -> Result<Response, Failure> {
-    Ok(part(Page::of(view::templates(&app.consensus, &app.observed()).await?, &query)))
+    Ok(part(Page::of(view::templates(&app.consensus, &app.observed(), caller.scope).await?, &query)))
 }
 
 /// Show one template.
@@ -53,11 +53,11 @@ pub(super) async fn list(
     params(("name" = String, Path)),
     responses((status = 200, body = Template), (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(
-    _: Viewer,
+    Viewer(caller): Viewer,
     State(app): State<App>,
     Path(name): Path<TemplateName>,
 ) -> Result<Response, Failure> {
-    let (template, revision) = view::template(&app.consensus, &app.observed(), name).await?;
+    let (template, revision) = view::template(&app.consensus, &app.observed(), caller.scope, name).await?;
     Ok(shown(revision, Json(template).into_response()))
 }
 

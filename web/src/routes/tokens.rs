@@ -22,6 +22,9 @@ use waifud_api::{
 };
 use waifud_model::{ids::TokenId, name::NodeName};
 
+/// How many tokens a warning names, so that it fits into a header.
+const NAMED_MAX: usize = 20;
+
 /// List the API tokens, without their secrets, which are not stored.
 #[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens", operation_id = "list_tokens", params(PageQuery::<TokenId>),
     responses((status = 200, body = Vec<ApiToken>)))]
@@ -51,7 +54,7 @@ pub(super) async fn create(
 /// Revoke an API token, on all nodes.
 ///
 /// A node that is cut off from the others learns of it only when it is back. The header `Waifu-Warning` names such
-/// nodes.
+/// nodes, and the tokens that this one has created: they stay valid, and have its id in their `creators`.
 #[utoipa::path(delete, path = "/api/v1/tokens/{id}", tag = "tokens", params(("id" = String, Path)),
     responses((status = 204)))]
 pub(super) async fn revoke(
@@ -62,11 +65,17 @@ pub(super) async fn revoke(
 ) -> Result<Response, Failure> {
     let answer = token_change::revoke(&app, &caller.author(key), id).await.map(gone)?;
     // The token is revoked, whether the others can be listed or not.
+    let mut warnings = Vec::new();
     let absent = token_change::absent(&app).await.unwrap_or_default();
-    if absent.is_empty() {
-        return Ok(answer);
+    if !absent.is_empty() {
+        let names = absent.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
+        warnings.push(format!("the token still works on nodes that are cut off, until they are back: {names}"));
     }
-    let names: Vec<&str> = absent.iter().map(NodeName::as_str).collect();
-    let warning = format!("the token still works on nodes that are cut off, until they are back: {}", names.join(", "));
-    Ok(warned(&warning, answer))
+    let created = token_change::created_by(&app, id).await.unwrap_or_default();
+    if !created.is_empty() {
+        let ids = created.iter().take(NAMED_MAX).map(TokenId::to_string).collect::<Vec<_>>().join(", ");
+        let more = if created.len() > NAMED_MAX { ", and more" } else { "" };
+        warnings.push(format!("tokens that it has created stay valid: {ids}{more}"));
+    }
+    Ok(if warnings.is_empty() { answer } else { warned(&warnings.join("; "), answer) })
 }

@@ -71,6 +71,7 @@ fn rights(rule: &GroupRule) -> LimitedTokenCreate {
         limits: rule.limits.clone(),
         session: None,
         person: None,
+        creators: Vec::new(),
     };
     api_token(&token).into()
 }

@@ -4,7 +4,7 @@ use crate::{problem::Failure, request::conditional::Revision};
 use waifud_api::template as wire;
 use waifud_consensus::Handle;
 use waifud_control::ports::Observed;
-use waifud_model::{name::TemplateName, template::TemplateVersion};
+use waifud_model::{name::TemplateName, scope::Scope, template::TemplateVersion};
 
 /// The revision of a template, which covers the list of its versions and their systems.
 pub(crate) fn revision(versions: &[TemplateVersion]) -> Result<Revision, Failure> {
@@ -21,8 +21,9 @@ pub(crate) fn revision(versions: &[TemplateVersion]) -> Result<Revision, Failure
 pub(crate) async fn one(
     consensus: &Handle,
     observed: &Observed,
+    scope: Scope,
     name: TemplateName,
 ) -> Result<(wire::Template, Revision), Failure> {
-    let (shown, versions) = waifud_control::view::template::one(consensus, observed, name).await?;
+    let (shown, versions) = waifud_control::view::template::one(consensus, observed, scope, name).await?;
     Ok((shown, revision(&versions)?))
 }

@@ -9,14 +9,19 @@ use waifud_model::{command::Actor, expiry::Life, time::Timestamp};
 
 /// All join tokens, by id.
 pub(crate) async fn join_tokens(consensus: &Handle) -> Result<Vec<wire::JoinToken>, Failure> {
-    let tokens = consensus.read(|view| view.join_tokens()).await?;
-    Ok(tokens.iter().map(join_token).collect())
+    let (tokens, origins) = consensus.read(|view| Ok((view.join_tokens()?, view.token_origins()?))).await?;
+    let shown = |token: &JoinToken| wire::JoinToken {
+        subject: origins.person(token.id).map(|person| person.subject.clone()),
+        creators: origins.creators(token.id),
+        ..join_token(token)
+    };
+    Ok(tokens.iter().map(shown).collect())
 }
 
 /// All API tokens, by id.
 pub(crate) async fn api_tokens(consensus: &Handle) -> Result<Vec<wire::ApiToken>, Failure> {
-    let tokens = consensus.read(|view| view.api_tokens()).await?;
-    Ok(tokens.iter().map(api_token).collect())
+    let (tokens, origins) = consensus.read(|view| Ok((view.api_tokens()?, view.token_origins()?))).await?;
+    Ok(tokens.iter().map(|token| wire::ApiToken { creators: origins.creators(token.id), ..api_token(token) }).collect())
 }
 
 /// The public fields of a join token.
@@ -26,6 +31,8 @@ pub(crate) fn join_token(token: &JoinToken) -> wire::JoinToken {
         uses_left: token.uses_left,
         expires_at: token.expires_at.into(),
         created_at: token.created_at.into(),
+        subject: None,
+        creators: Vec::new(),
     }
 }
 
@@ -37,6 +44,9 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         id: token.id,
         description: token.description.clone(),
         person: token.person.as_ref().map(|person| person.name.clone()),
+        subject: token.person.as_ref().map(|person| person.subject.clone()),
+        creators: Vec::new(),
+        session: token.session.is_some(),
         role: token.role,
         expires_at: token.expires_at.map(Into::into),
         created_at: token.created_at.into(),

@@ -99,6 +99,8 @@ async fn only_a_genuine_id_token_signs_in() {
         json!({ "groups": null }),
         json!({ "groups": null, "sub": "8" }),
         json!({ "preferred_username": null }),
+        json!({ "groups": [42] }),
+        json!({ "groups": null, "_claim_names": { "groups": "src1" } }),
     ] {
         let token = |claims: &mut Value| {
             let all = claims.as_object_mut().unwrap();
@@ -137,6 +139,8 @@ async fn only_a_genuine_id_token_signs_in() {
         the account lead has no access: the provider has sent no claim "groups", only "aud", "email", "exp", "iat", "iss", "nonce", "preferred_username", "sub"
         the provider answers ISSUER/me with the claims of another person
         lead@example.org
+        the account lead has no access: none of their groups has a rule: "42"
+        the account lead has no access: it is in more groups than the provider sends
         the provider's ID token is not signed by any key that the provider publishes
         the provider's ID token is not signed
         the provider's ID token is signed with the algorithm HS256, which waifud does not accept
@@ -228,6 +232,42 @@ async fn code_is_approved_once_at_any_node() {
     send(asked, "POST", "/api/v1/tokens", &[("authorization", &bearer)], created).await;
     let path = "/api/v1/cluster/sso/rules?group=admins&consistency=linearizable";
     let unmapped = admin(asked, Method::DELETE, path, json!({})).await.json();
-    assert_eq!((&unmapped["sessions"], &unmapped["tokens"][0]["person"]), (&json!(2), &json!("lead")), "{unmapped}");
+    assert_eq!((&unmapped["sessions"], &unmapped["revoked"][0]["person"]), (&json!(2), &json!("lead")), "{unmapped}");
     assert_eq!(who().await.status, StatusCode::UNAUTHORIZED);
+}
+
+#[tokio::test]
+async fn unverified_address_admits_nobody() {
+    let key = Key::new();
+    let (cluster, provider) = set_up(1, &key).await;
+    let node = &cluster.nodes[0];
+    admin(node, Method::PATCH, SSO, json!({ "groups_claim": "email" })).await;
+    let rule = json!({ "group": "boss@example.org", "rights": { "role": "admin" } });
+    admin(node, Method::PUT, "/api/v1/cluster/sso/rules", rule).await;
+    for (in_token, in_userinfo, is_admitted) in [
+        (Some(json!(true)), None, true),
+        (None, None, true),
+        (Some(json!(false)), None, false),
+        (Some(json!("false")), None, false),
+        (None, Some(false), false),
+    ] {
+        let userinfo = key.sign("ES256", &json!({ "sub": "7", "email_verified": in_userinfo }));
+        provider.answers.lock().unwrap().userinfo = userinfo.into();
+        let token = |claims: &mut Value| {
+            claims["email"] = json!("boss@example.org");
+            claims.as_object_mut().unwrap().extend(in_token.map(|value| ("email_verified".to_owned(), value)));
+            key.sign("ES256", claims)
+        };
+        let said = outcome(&sign_in(node, &provider, token).await);
+        assert!(if is_admitted { said == "lead\n" } else { said.contains("has not verified its address") }, "{said}");
+    }
+}
+
+#[tokio::test]
+async fn test_names_only_the_refused_redirect_uri() {
+    let (cluster, _provider) = set_up(1, &Key::new()).await;
+    let set = async |settings| admin(&cluster.nodes[0], Method::PATCH, SSO, settings).await;
+    let answer = set(json!({ "urls": ["https://unknown:7443", OWN.1] })).await;
+    assert!(answer.text().contains("add them to its client: https://unknown:7443/sign-in\""), "{}", answer.text());
+    assert!(outcome(&set(json!({ "client_secret": "wrong" })).await).contains("does not accept the client's id"));
 }

@@ -233,3 +233,34 @@ async fn url_with_a_secret_is_not_kept_for_refreshes() {
     let state = node.consensus.read(|view| view.whole()).await.unwrap();
     assert!(!format!("{state:?}").contains("hunter2"));
 }
+
+#[tokio::test]
+async fn disk_of_a_vm_is_hidden_from_other_teams() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    node.upload("tiny", b"an image").await;
+    let name: TemplateName = "tiny".parse().unwrap();
+    let record = node.consensus.read(move |view| view.newest_version(&name)).await.unwrap().unwrap();
+    for team in ["web", "shop"] {
+        let only_for = Some(serde_json::from_str(&format!(r#"{{"team":"{team}","app":"db"}}"#)).unwrap());
+        let version = TemplateVersion { template: format!("{team}-base").parse().unwrap(), only_for, ..record.clone() };
+        let admin = Actor::Local { node: node.app.node, uid: 0 };
+        node.propose_as(admin, team, Command::AddTemplateVersion(Box::new(version))).await;
+    }
+    let web = crate::scope::Bearer::of(node, "operator").await;
+    let create = async |name: &str, template: &str| {
+        let body = format!(r#"{{"name":"{name}","template":"{template}","memory":"64M","labels":{{"team":"web"}}}}"#);
+        web.post("/api/v1/vms", &body).await
+    };
+    assert_eq!(create("own", "web-base").await.status.as_u16(), 201);
+    assert_eq!(create("other", "shop-base").await.status.as_u16(), 404);
+    assert!(!create("other", "shop-bas").await.text().contains("shop-base"));
+    assert_eq!(web.post("/api/v1/vms/own/reinit?template=shop-base", "").await.status.as_u16(), 404);
+    assert_eq!(web.ask(crate::fixture::get("/api/v1/templates/shop-base")).await.status.as_u16(), 404);
+    for path in ["/api/v1/templates", "/api/v1/events"] {
+        let seen = web.ask(crate::fixture::get(path)).await;
+        assert!(seen.text().contains("web-base") && !seen.text().contains("shop-base"), "{}", seen.text());
+    }
+    node.call(crate::fixture::json(http::Method::PATCH, "/api/v1/templates/shop-base", r#"{"shared":true}"#)).await;
+    assert_eq!(create("other", "shop-base").await.status.as_u16(), 201);
+}

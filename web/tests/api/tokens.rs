@@ -172,3 +172,22 @@ async fn revocation_names_nodes_that_are_cut_off() {
     assert_eq!(revoked.status, StatusCode::NO_CONTENT);
     assert!(revoked.header("waifu-warning").ends_with(": n2"), "{}", revoked.header("waifu-warning"));
 }
+
+#[tokio::test]
+async fn revocation_names_the_tokens_that_were_created() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let first = node.post("/api/v1/tokens", r#"{"role":"admin","description":"first"}"#).await.json();
+    let holder = crate::scope::Bearer::with(node, first["token"].as_str().unwrap());
+    let mut created = Vec::new();
+    for (path, body) in [("/api/v1/tokens", r#"{"role":"admin"}"#), ("/api/v1/cluster/join-tokens", "{}")] {
+        let id = holder.post(path, body).await.json()["info"]["id"].clone();
+        let list = node.get(path).await.json();
+        let listed = list.as_array().unwrap().iter().find(|token| token["id"] == id).unwrap();
+        assert_eq!(listed["creators"][0], first["info"]["id"]);
+        created.push(id.as_str().unwrap().to_owned());
+    }
+    let revoked = node.call(delete(&format!("/api/v1/tokens/{}", first["info"]["id"].as_str().unwrap()))).await;
+    assert!(revoked.header("waifu-warning").ends_with(&created.join(", ")), "{}", revoked.header("waifu-warning"));
+    assert!(node.get("/api/v1/audit?limit=1").await.text().contains(r#""old":"first""#));
+}

@@ -288,6 +288,7 @@ mod tests {
             sha512: None,
             converted: None,
             reserved_until: None,
+            only_for: None,
             system: Default::default(),
         }
     }

@@ -32,7 +32,7 @@ pub async fn configure(
         auto_refresh: !settings.manual_refresh,
     };
     let done = run(control, author, command).await?;
-    let (shown, _) = view::template(&control.consensus, &control.observed(), template).await?;
+    let (shown, _) = view::template(&control.consensus, &control.observed(), author.scope.clone(), template).await?;
     Ok(done.map(|()| shown))
 }
 

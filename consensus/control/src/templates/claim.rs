@@ -147,7 +147,13 @@ async fn download(
         }
     };
     let image = image.map_err(|_| ImportError::Cancelled)?.map_err(without_secrets(url))?;
-    Ok(NewImage { image, source: Source::Url(public_url(url)), file_name: file_name(url), system: job.system.clone() })
+    Ok(NewImage {
+        image,
+        source: Source::Url(public_url(url)),
+        file_name: file_name(url),
+        system: job.system.clone(),
+        only_for: None,
+    })
 }
 
 /// Records the result of a job. If that fails, the node deletes the image later.

@@ -24,10 +24,12 @@ use waifud_model::{
 
 pub async fn run(control: &Control, author: &Author, template: TemplateName) -> Result<Done<Refreshed>, ControlError> {
     versions::check_cluster(control, &GuestSystem::default()).await?;
-    let name = template.clone();
+    let (name, scope) = (template.clone(), author.scope.clone());
     let (before, settings) = control
         .consensus
-        .read(move |view| Ok((view::resolve_template(view, &name.clone().into())?, view.template_settings(&name)?)))
+        .read(move |view| {
+            Ok((view::resolve_template(view, &scope, &name.clone().into())?, view.template_settings(&name)?))
+        })
         .await?;
     let before = before?;
     let last = settings.follows.ok_or_else(|| ControlError::rejected(Reject::NoUpstream(template.clone())))?;

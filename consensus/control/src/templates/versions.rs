@@ -17,6 +17,7 @@ use waifud_model::{
     checksum::Checksum,
     command::Command,
     digest::{Blake3, Sha256, Sha512},
+    labels::Labels,
     level,
     name::TemplateName,
     reject::Reject,
@@ -31,6 +32,8 @@ pub struct NewImage {
     /// Empty if it is unknown.
     pub file_name: String,
     pub system: GuestSystem,
+    /// See [`TemplateVersion::only_for`].
+    pub only_for: Option<Labels>,
 }
 
 pub async fn upload(
@@ -44,8 +47,8 @@ pub async fn upload(
     let checksum = one_checksum(query.sha256, query.sha512)?;
     check_cluster(control, &query.system()).await?;
     let image = control.images.import(body, checksum).await?;
-    record(control, author, template, NewImage { image, source: Source::Upload, file_name, system: query.system() })
-        .await
+    let new = NewImage { image, source: Source::Upload, file_name, system: query.system(), only_for: None };
+    record(control, author, template, new).await
 }
 
 /// The checksum of a request. Two are refused, because only one would be compared.
@@ -95,7 +98,7 @@ pub async fn describe(
     let is_second_level = control.consensus.check_level(level::SECOND).is_ok();
     let system =
         if is_second_level { system_of(control, template.clone(), &new).await? } else { GuestSystem::default() };
-    let NewImage { image, source, .. } = new;
+    let NewImage { image, source, only_for, .. } = new;
     Ok(TemplateVersion {
         template,
         version: image.version,
@@ -111,6 +114,7 @@ pub async fn describe(
         system,
         converted: (image.image != image.version).then_some(image.image),
         reserved_until: None,
+        only_for,
     })
 }
 
@@ -126,6 +130,7 @@ pub async fn record(
         version: new.image.version,
         system: new.system.clone(),
         newest: true,
+        shared: false,
     };
     let image = new.image.image;
     let mut warning = upstream_warning(control, template.clone()).await?;

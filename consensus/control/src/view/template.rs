@@ -20,6 +20,7 @@ use waifud_model::{
     digest::Blake3,
     ids::NodeId,
     name::{NodeName, TemplateName},
+    scope::Scope,
     template::{GuestSystem, Source, TemplateSettings, TemplateVersion},
 };
 
@@ -79,13 +80,20 @@ impl Context {
             firmware,
             os,
             reserved_until: version.reserved_until.map(Into::into),
+            only_for: version.only_for.clone(),
         }
     }
 }
 
+/// Leaves out the versions that do not exist for this scope.
+fn visible(mut versions: Vec<TemplateVersion>, scope: &Scope) -> Vec<TemplateVersion> {
+    versions.retain(|version| version.is_visible_to(scope));
+    versions
+}
+
 /// All templates, by name.
-pub async fn list(consensus: &Handle, observed: &Observed) -> Result<Vec<wire::Template>, ControlError> {
-    let context = consensus.read(|view| Context::read(view, view.templates()?)).await?;
+pub async fn list(consensus: &Handle, observed: &Observed, scope: Scope) -> Result<Vec<wire::Template>, ControlError> {
+    let context = consensus.read(move |view| Context::read(view, visible(view.templates()?, &scope))).await?;
     let mut shown: Vec<wire::Template> = Vec::new();
     for version in context.all(observed) {
         match shown.last_mut() {
@@ -99,13 +107,18 @@ pub async fn list(consensus: &Handle, observed: &Observed) -> Result<Vec<wire::T
 pub async fn one(
     consensus: &Handle,
     observed: &Observed,
+    scope: Scope,
     name: TemplateName,
 ) -> Result<(wire::Template, Vec<TemplateVersion>), ControlError> {
     let wanted = name.clone();
     let found = consensus
         .read(move |view| {
-            let versions = view.template_versions(&wanted)?;
-            if versions.is_empty() { missing(view, &wanted).map(Err) } else { Context::read(view, versions).map(Ok) }
+            let versions = visible(view.template_versions(&wanted)?, &scope);
+            if versions.is_empty() {
+                missing(view, &scope, &wanted).map(Err)
+            } else {
+                Context::read(view, versions).map(Ok)
+            }
         })
         .await?;
     let context = found.map_err(ControlError::Missing)?;
@@ -138,11 +151,12 @@ pub async fn stored_image(
 
 pub fn resolve(
     view: &View<'_>,
+    scope: &Scope,
     selector: &TemplateSelector,
 ) -> Result<Result<TemplateVersion, ControlError>, ReadError> {
-    let versions = view.template_versions(&selector.name)?;
+    let versions = visible(view.template_versions(&selector.name)?, scope);
     if versions.is_empty() {
-        return Ok(Err(ControlError::Missing(missing(view, &selector.name)?)));
+        return Ok(Err(ControlError::Missing(missing(view, scope, &selector.name)?)));
     }
     Ok(match &selector.version {
         None => versions.into_iter().next().ok_or(ControlError::Internal("a template without versions")),
@@ -165,8 +179,8 @@ fn pick(
     }
 }
 
-fn missing(view: &View<'_>, name: &TemplateName) -> Result<Missing, ReadError> {
-    let all = view.templates()?;
+fn missing(view: &View<'_>, scope: &Scope, name: &TemplateName) -> Result<Missing, ReadError> {
+    let all = visible(view.templates()?, scope);
     let similar = nearest(name.as_str(), all.into_iter().map(|version| version.template));
     Ok(Missing::Template { name: name.clone(), similar })
 }

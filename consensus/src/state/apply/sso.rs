@@ -1,4 +1,4 @@
-//! Commands for single sign-on. The sessions of people change together with the rules that gave them.
+//! Commands for single sign-on. The sessions of people change together with the rules that gave them, and their tokens end with them.
 
 use super::{
     super::{
@@ -12,6 +12,7 @@ use super::{
 use waifud_model::{
     command::Reply,
     event::{EventKind, Subject},
+    level,
     sso::{Provider, SignIn, Sso, SsoCommand},
     token::{ApiToken, Role},
 };
@@ -35,6 +36,11 @@ pub(super) fn apply(work: &mut Work<'_>, command: &SsoCommand) -> Result<Reply, 
         _ => provider_changes(before.provider.as_ref(), after.provider.as_ref()),
     };
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
+    if work.level >= level::FIFTH {
+        let (api, join) = work.view.tokens_taken(&before, &after)?;
+        api.into_iter().try_for_each(|token| tokens::delete_api(work, token.id))?;
+        join.into_iter().try_for_each(|token| tokens::delete_join(work, token.id))?;
+    }
     update_sessions(work, &after, before.issuer() == after.issuer())
 }
 

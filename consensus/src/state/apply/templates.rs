@@ -62,13 +62,15 @@ pub(super) fn change(work: &mut Work<'_>, change: &VersionChange) -> Result<Repl
 
 pub(super) fn update(work: &mut Work<'_>, change: &VersionChange) -> Result<Reply, Stop> {
     let (old, newest) = rules::templates::may_change(work.view, change)?;
-    let version = TemplateVersion { system: change.system.clone().or(old.system.clone()), ..old.clone() };
+    let only_for = if change.shared { None } else { old.only_for.clone() };
+    let version = TemplateVersion { system: change.system.clone().or(old.system.clone()), only_for, ..old.clone() };
     rows::template::update(work.db, &version, change.newest.then_some(work.index))?;
     let changes = if change.newest && newest != version.version {
         Changes::none().diff("version", &newest, &version.version)
     } else {
         Changes::none().set("of_version", version.version)
     };
+    let changes = if old.only_for == version.only_for { changes } else { changes.set("shared", true) };
     let changes = with_system(changes, &old.system, &version.system);
     work.events.add(Subject::Template(version.template.clone()), EventKind::Changed, changes)?;
     Ok(Reply::Template(Box::new(version)))

@@ -8,6 +8,7 @@ use waifud_model::{
     command::{Actor, Reply},
     event::{EventKind, Subject},
     ids::TokenId,
+    level,
     limits::TokenLimits,
     name::BridgeName,
     scope::Scope,
@@ -28,9 +29,18 @@ pub(super) fn create_join(work: &mut Work<'_>, token: &JoinToken) -> Result<Repl
 pub(super) fn create_api(work: &mut Work<'_>, actor: &Actor, token: &ApiToken) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     rules::tokens::may_create_api(work.view, token, work.now)?;
-    let creator = rules::sessions::token_of(work.view, actor)?.and_then(|token| token.person);
-    let person = creator.map(|person| Person { follows_rule: false, ..person });
-    insert_api(work, &ApiToken { person, ..token.clone() })
+    let creator = rules::sessions::token_of(work.view, actor)?;
+    let mut creators = Vec::new();
+    if let Some(creator) = &creator
+        && work.level >= level::FIFTH
+    {
+        // With those that are gone, the list would grow each time that a token creates its successor.
+        for id in std::iter::once(creator.id).chain(creator.lineage()) {
+            creators.extend(work.view.api_token(id)?.map(|found| found.id));
+        }
+    }
+    let person = creator.and_then(|token| token.person).map(|person| Person { follows_rule: false, ..person });
+    insert_api(work, &ApiToken { person, creators, ..token.clone() })
 }
 
 pub(super) fn insert_api(work: &mut Work<'_>, token: &ApiToken) -> Result<Reply, Stop> {
@@ -102,6 +112,10 @@ pub(super) fn delete_with_sessions(work: &mut Work<'_>, id: TokenId) -> Result<R
 }
 
 pub(super) fn delete_api(work: &mut Work<'_>, id: TokenId) -> Result<(), Stop> {
+    let changes = match work.view.api_token(id)? {
+        Some(token) if work.level >= level::FIFTH => Changes::none().unset("description", token.description),
+        _ => Changes::none(),
+    };
     rows::token::delete_api(work.db, id)?;
-    work.events.add(Subject::Token(id), EventKind::Deleted, Changes::none())
+    work.events.add(Subject::Token(id), EventKind::Deleted, changes)
 }

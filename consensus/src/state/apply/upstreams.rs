@@ -79,7 +79,13 @@ fn publish(work: &mut Work<'_>, publication: &Publication) -> Result<Reply, Stop
             rows::template::update(work.db, &TemplateVersion { sha512: version.sha512, ..known }, None)?;
             templates::update(
                 work,
-                &VersionChange { template, version: version.version, system: job.system.clone(), newest: true },
+                &VersionChange {
+                    template,
+                    version: version.version,
+                    system: job.system.clone(),
+                    newest: true,
+                    shared: false,
+                },
             )?
         }
         None => templates::insert(work, version)?,

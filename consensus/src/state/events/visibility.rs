@@ -2,7 +2,8 @@
 //!
 //! For an existing VM, its current labels count, even for old events. For a deleted VM, its last labels count, which
 //! are taken from its events. Nodes, templates, peers and the cluster are visible to everyone, except their
-//! events about disks, backups, forwards, rules, schedules and single sign-on, which may be of any VM or team. Tokens are not visible.
+//! events about disks, backups, forwards, rules, schedules and single sign-on, which may be of any VM or team. Tokens are not visible,
+//! nor is a template whose versions are all hidden.
 
 use super::{
     super::{read::ReadError, rows::vm, view::View},
@@ -55,7 +56,11 @@ pub(in crate::state) fn sees(view: View<'_>, scope: &Scope, key: &SubjectKey) ->
         _ if scope.is_whole() => true,
         SubjectKey::Vm(id) => labels(view, *id)?.is_some_and(|labels| scope.has(&labels)),
         SubjectKey::Token(_) => false,
-        SubjectKey::Cluster | SubjectKey::Node(_) | SubjectKey::Template(_) | SubjectKey::Peer(_) => true,
+        SubjectKey::Template(name) => {
+            let versions = view.template_versions(name)?;
+            versions.is_empty() || versions.iter().any(|version| version.is_visible_to(scope))
+        }
+        SubjectKey::Cluster | SubjectKey::Node(_) | SubjectKey::Peer(_) => true,
     })
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use waifud_model::{
     digest::{Blake3, Sha256, Sha512},
     ids::NodeId,
+    labels::Labels,
     name::TemplateName,
     template::{GuestSystem, Source, TemplateVersion},
     time::Timestamp,
@@ -26,11 +27,13 @@ struct More {
     converted: Option<Blake3>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reserved_until: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    only_for: Option<Labels>,
 }
 
 fn more(version: &TemplateVersion) -> Result<Vec<u8>, Stop> {
-    let TemplateVersion { source, sha512, system, converted, reserved_until, .. } = version.clone();
-    let more = More { source, sha512, system, converted, reserved_until };
+    let TemplateVersion { source, sha512, system, converted, reserved_until, only_for, .. } = version.clone();
+    let more = More { source, sha512, system, converted, reserved_until, only_for };
     Ok(rmp_serde::to_vec_named(&more)?)
 }
 
@@ -39,7 +42,7 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<TemplateVersion, ReadError
     let (template, version, sha256) = (cells.parsed()?, Blake3(cells.plain()?), Sha256(cells.plain()?));
     let (size, virtual_size, format) = (cells.size()?, cells.size()?, cells.word()?);
     let (origin, added_at) = (cells.id("origin", NodeId::new)?, cells.time()?);
-    let More { source, sha512, system, converted, reserved_until } = cells.packed()?;
+    let More { source, sha512, system, converted, reserved_until, only_for } = cells.packed()?;
     Ok(TemplateVersion {
         template,
         version,
@@ -54,6 +57,7 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<TemplateVersion, ReadError
         system,
         converted,
         reserved_until,
+        only_for,
     })
 }
 

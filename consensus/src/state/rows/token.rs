@@ -70,20 +70,30 @@ pub(in super::super) fn read_api(row: &Row<'_>) -> Result<ApiToken, ReadError> {
     };
     let created_at = cells.time()?;
     let scope: Option<Vec<u8>> = cells.plain()?;
-    let Packed(scope, limits, session, person) = scope.as_deref().map(read_scope).transpose()?.unwrap_or_default();
-    Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope, limits, session, person })
+    let Packed(scope, limits, session, person, creators) =
+        scope.as_deref().map(read_scope).transpose()?.unwrap_or_default();
+    Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope, limits, session, person, creators })
 }
 
 /// The column `scope` has the scope's labels (a map), or this list. The first release knows only the former.
 #[derive(Default, Deserialize)]
-struct Packed(Scope, Option<TokenLimits>, Option<Session>, #[serde(default)] Option<Person>);
+struct Packed(
+    Scope,
+    Option<TokenLimits>,
+    Option<Session>,
+    #[serde(default)] Option<Person>,
+    #[serde(default)] Vec<TokenId>,
+);
 
 fn read_scope(bytes: &[u8]) -> Result<Packed, ReadError> {
-    let labels = rmp_serde::from_slice::<Scope>(bytes).map(|scope| Packed(scope, None, None, None));
+    let labels = rmp_serde::from_slice::<Scope>(bytes).map(|scope| Packed(scope, None, None, None, Vec::new()));
     labels.or_else(|_| rmp_serde::from_slice(bytes)).map_err(corrupt("api_tokens"))
 }
 
-fn packed_scope(ApiToken { scope, limits, session, person, .. }: &ApiToken) -> Result<Option<Vec<u8>>, Stop> {
+fn packed_scope(ApiToken { scope, limits, session, person, creators, .. }: &ApiToken) -> Result<Option<Vec<u8>>, Stop> {
+    if !creators.is_empty() {
+        return Ok(Some(rmp_serde::to_vec_named(&(scope, limits, session, person, creators))?));
+    }
     Ok(match (limits, session, person) {
         (None, None, None) if scope.is_whole() => None,
         (None, None, None) => Some(rmp_serde::to_vec_named(scope)?),

@@ -43,6 +43,7 @@ pub(in crate::state) fn may_create_link(
         limits: None,
         session: None,
         person: None,
+        creators: Vec::new(),
     };
     let mut ancestors = Vec::new();
     if let Some(parent) = token_of(view, actor)? {

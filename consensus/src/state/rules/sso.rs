@@ -113,6 +113,7 @@ pub(in crate::state) fn may_sign_in(
         limits,
         session: None,
         person: Some(Person { name, subject, group, follows_rule: true }),
+        creators: Vec::new(),
     };
     tokens::may_create_api(view, &token, now)?;
     let session = Some(Session { ancestors: Vec::new(), link_until: None });

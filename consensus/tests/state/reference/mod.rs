@@ -110,6 +110,9 @@ impl Reference {
             Command::Session(command) => self.session(actor, &who, command)?,
             _ => self.before(&who, command).and_then(|()| self.command(who.clone(), command))?,
         };
+        if let Command::CreateApiToken(token) = command {
+            self.note_creators(actor, token.id);
+        }
         scope::after(&who, &reply)?;
         self.quota(actor, &earlier)?;
         let lifetime = match request.origin {

@@ -46,6 +46,16 @@ impl Reference {
         }
     }
 
+    pub(super) fn note_creators(&mut self, actor: &Actor, new: TokenId) {
+        let Actor::Token(id) = actor else { return };
+        let tokens = &mut self.state.api_tokens;
+        let behind = tokens[id].lineage().filter(|other| *other != new && tokens.contains_key(other));
+        let creators = std::iter::once(*id).chain(behind).collect();
+        if self.state.cluster.as_ref().is_some_and(|cluster| cluster.feature_level >= 5) {
+            tokens.get_mut(&new).unwrap().creators = creators;
+        }
+    }
+
     pub(super) fn revoke(&mut self, id: TokenId) -> Result<Reply, Reject> {
         self.state.api_tokens.get(&id).ok_or(Reject::NoSuchToken(id))?;
         self.delete_tokens(|token| token.id == id);

@@ -123,6 +123,7 @@ impl Reference {
         let before = self.versions(&name);
         let reply = if before.contains(&version.version) {
             self.change_version(&VersionChange {
+                shared: false,
                 template: name.clone(),
                 version: version.version,
                 system: job.system,

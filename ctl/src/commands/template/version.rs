@@ -47,6 +47,9 @@ pub(crate) struct Add {
     #[arg(long, value_name = "VM[@SNAPSHOT]", value_parser = copy::original, add = complete::vms())]
     #[arg(conflicts_with_all = ["source", "verified", "catalog", "if_not_exists"])]
     from_vm: Option<FromVmQuery>,
+    /// Let every token use that disk, with all its secrets [default: only tokens that can see the VM]
+    #[arg(long, requires = "from_vm", conflicts_with_all = ["source", "verified", "catalog"])]
+    shared: bool,
     /// SHA-256 or SHA-512 of the image: the digits, sha512:DIGITS, or its line from a file of checksums
     #[arg(long)]
     checksum: Option<Checksum>,
@@ -65,7 +68,7 @@ pub(crate) struct Add {
 
 /// The arguments of `template set`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "firmware", "os", "newest", "keep", "auto_refresh"]))]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "firmware", "os", "newest", "shared", "keep", "auto_refresh"]))]
 pub(crate) struct Set {
     /// A version; the template's name alone means the newest
     #[arg(value_name = "NAME[@VERSION]", add = complete::templates())]
@@ -75,6 +78,9 @@ pub(crate) struct Set {
     /// Make it the newest version, which new VMs get
     #[arg(long)]
     newest: bool,
+    /// Let every token use it, although it is the disk of a VM
+    #[arg(long)]
+    shared: bool,
     #[command(flatten)]
     settings: retention::Settings,
 }
@@ -115,8 +121,8 @@ fn baseline(text: &str) -> Result<Baseline, String> {
 }
 
 pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
-    if let Some(from) = &add.from_vm {
-        return add_from_vm(context, &add.name, from, add.system.into()).await;
+    if let Some(from) = add.from_vm {
+        return add_from_vm(context, &add.name, &FromVmQuery { shared: add.shared, ..from }, add.system.into()).await;
     }
     let source = match (add.file, add.url) {
         (Some(path), _) => Source::File(path),
@@ -150,6 +156,12 @@ async fn add_from_vm(
     let mut version = wait::job(context, context.client.add_from_vm(name, from)).await?;
     clock.done(&format!("{name}@{} is added", version.version.short()), &version.size.to_string());
     version.warnings.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
+    if version.only_for.is_some() {
+        let vm = &from.vm;
+        context.hint(&format!(
+            "tokens that cannot see {vm} cannot use it; to let them:  waifuctl template set {name} --shared"
+        ));
+    }
     if !system.is_unknown() {
         let update = VersionUpdate { version: version.version.to_string().parse().ok(), ..Default::default() }
             .with_system(system);
@@ -175,9 +187,9 @@ async fn existing(context: &Context, name: &TemplateName, image: &Image) -> Resu
 }
 
 pub(super) async fn set(context: &Context, set: Set) -> Result<(), Failure> {
-    let Set { template: TemplateSelector { name, version }, system, newest, settings } = set;
-    let update = VersionUpdate { version, newest, ..Default::default() }.with_system(system.into());
-    if !newest && update.system().is_unknown() {
+    let Set { template: TemplateSelector { name, version }, system, newest, shared, settings } = set;
+    let update = VersionUpdate { version, newest, shared, ..Default::default() }.with_system(system.into());
+    if !newest && !shared && update.system().is_unknown() {
         let template = retention::configure(context, &name, settings).await?;
         return template.versions.into_iter().next().map_or(Ok(()), |newest| show(context, newest));
     }

@@ -18,7 +18,8 @@ pub(super) fn check(connection: &TcpStream) -> Result<(), String> {
     let caller = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
     let owners = (0..ATTEMPTS).find_map(|_| {
         // A viewer can reach an IPv4 address with an IPv6 socket. Without IPv6, that table is missing.
-        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default()).concat();
+        let tables =
+            ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default()).concat();
         owner(&tables, here, there).zip(owner(&tables, there, here))
     });
     match owners {

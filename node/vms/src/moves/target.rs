@@ -292,6 +292,7 @@ impl Migrator {
             system: Default::default(),
             converted: None,
             reserved_until: None,
+            only_for: None,
         })
     }
 }

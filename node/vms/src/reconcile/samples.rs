@@ -25,6 +25,7 @@ pub(crate) fn image() -> TemplateVersion {
         sha512: None,
         converted: None,
         reserved_until: None,
+        only_for: None,
         system: Default::default(),
     }
 }

@@ -207,6 +207,7 @@ pub(crate) fn template(rng: &mut SimRng, nodes: &[(NodeId, NodeName)], format: I
         sha512: None,
         converted: None,
         reserved_until: None,
+        only_for: None,
         system: Default::default(),
     })))
 }

@@ -115,6 +115,7 @@ impl World {
             limits: None,
             session: None,
             person: None,
+            creators: Vec::new(),
         };
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
         // Some clusters are in the middle of an upgrade from the last release until everything is repaired.

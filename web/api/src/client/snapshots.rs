@@ -69,7 +69,9 @@ impl Client {
         from: &FromVmQuery,
     ) -> Result<Answer<TemplateVersion>, ClientError> {
         let path = paths::template(paths::TEMPLATE_FROM_VM, name);
-        self.post_job(with_snapshot(&path, vec![("vm", from.vm.to_string())], from.snapshot.as_ref())).await
+        let mut query = vec![("vm", from.vm.to_string())];
+        query.extend(from.shared.then(|| ("shared", true.to_string())));
+        self.post_job(with_snapshot(&path, query, from.snapshot.as_ref())).await
     }
 
     pub async fn schedules(&self) -> Result<Answer<Vec<Schedule>>, ClientError> {

@@ -4,7 +4,7 @@ declare namespace Api {
   type AccessNetwork = { "network": string; "ports": string[] };
   type Actor = ({ "kind": "local"; "node": string; "uid": number } | { "id": string; "kind": "token" } | { "kind": "node"; "node": string });
   type Advice = { "code": string; "message": string; "remedy"?: string; "silent_node"?: string };
-  type ApiToken = { "bridges"?: string[]; "created_at": Time; "description": string; "devices"?: string[]; "expires_at"?: Time; "forwards"?: string[]; "id": string; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "person"?: string; "role": Role; "scope"?: Record<string, string>; "vlans"?: Record<string, string> };
+  type ApiToken = { "bridges"?: string[]; "created_at": Time; "creators"?: string[]; "description": string; "devices"?: string[]; "expires_at"?: Time; "forwards"?: string[]; "id": string; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "person"?: string; "role": Role; "scope"?: Record<string, string>; "session"?: boolean; "subject"?: string; "vlans"?: Record<string, string> };
   type ApiTokenCreate = { "bridges"?: string[]; "description"?: string; "devices"?: string[]; "forwards"?: string[]; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "role": Role; "scope"?: Record<string, string>; "valid_seconds"?: number; "vlans"?: Record<string, string> };
   type ApiTokenCreated = { "info": ApiToken; "token": string };
   type Arch = ("x86_64" | "aarch64");
@@ -64,7 +64,7 @@ declare namespace Api {
   type ImportChoices = { "boot_disk"?: string; "bridges"?: string[]; "card_model"?: string; "cpus"?: number; "disk_bus"?: string; "firmware"?: Firmware; "labels"?: Record<string, string>; "macs"?: string; "memory"?: number; "name"?: string; "node"?: string; "pool"?: string; "secure_boot"?: boolean; "stopped"?: boolean; "vlans"?: string };
   type ImportPlan = { "obstacle"?: Problem; "parts": PlanPart[]; "vm": VmImport };
   type ImportPreview = { "placement": Placement };
-  type JoinToken = { "created_at": Time; "expires_at": Time; "id": string; "uses_left": number };
+  type JoinToken = { "created_at": Time; "creators"?: string[]; "expires_at": Time; "id": string; "subject"?: string; "uses_left": number };
   type JoinTokenCreate = { "uses"?: number; "valid_seconds"?: number };
   type JoinTokenCreated = { "info": JoinToken; "token": string };
   type LastError = { "at"?: Time; "attempts"?: number; "message": string; "next_try"?: Time };
@@ -122,7 +122,7 @@ declare namespace Api {
   type Role = ("viewer" | "operator" | "admin");
   type Schedule = { "at"?: string; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "vm"?: string };
   type ScrapeTargets = { "labels": Record<string, string>; "targets": string[] };
-  type Session = { "cookie": boolean; "ends_at_sign_out"?: boolean; "expires_at"?: Time; "max_life"?: string; "name": string; "outside"?: string; "person"?: string; "role": Role; "scope": Record<string, string> };
+  type Session = { "cookie": boolean; "ends_at_sign_out"?: boolean; "expires_at"?: Time; "max_life"?: string; "name": string; "outside"?: string; "person"?: string; "role": Role; "scope": Record<string, string>; "token_id"?: string };
   type SettingsUpdate = { "overcommit_disk"?: number; "running_only"?: boolean; "time_zone"?: string };
   type Shutdown = { "left_out": NodeEvidence[]; "nodes": string[] };
   type Sighting = ("lease" | "arp" | "agent" | "metadata");
@@ -134,7 +134,7 @@ declare namespace Api {
   type Silent = { "since"?: Time };
   type Snapshot = { "complete": boolean; "created_at": Time; "disks": Disk[]; "expires_at"?: Time; "frozen": boolean; "kind": string; "live": boolean; "name": string; "note"?: string; "size"?: number };
   type Sso = { "provider"?: SsoProvider; "redirect_uris": string[]; "rules": SsoRule[] };
-  type SsoChanged = { "sessions": number; "sso": Sso; "tokens": ApiToken[]; "warnings": string[] };
+  type SsoChanged = { "revoked"?: ApiToken[]; "revoked_join_tokens"?: JoinToken[]; "sessions": number; "sso": Sso; "tokens": ApiToken[]; "warnings": string[] };
   type SsoMap = { "group": string; "position"?: number; "rights": ApiTokenCreate };
   type SsoProvider = { "client_id": string; "groups_claim": string; "has_ca": boolean; "has_secret": boolean; "issuer": string; "scopes": string[]; "session_seconds": number; "urls": string[] };
   type SsoRule = { "group": string; "position": number; "rights": ApiTokenCreate; "sessions": number };
@@ -147,7 +147,7 @@ declare namespace Api {
   type TemplateAdd = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "os"?: string; "sha256"?: string; "sha512"?: string; "sums"?: string; "url": string; "user"?: string };
   type TemplateRef = { "name": string; "version": string };
   type TemplateSettings = { "keep"?: number; "manual_refresh"?: boolean };
-  type TemplateVersion = { "added_at": Time; "arch"?: string; "firmware"?: string; "format": ImageFormat; "least_cpu"?: string; "nodes": string[]; "os"?: string; "reserved_until"?: Time; "sha256": string; "sha512"?: string; "size": number; "template": string; "url"?: string; "user"?: string; "version": string; "virtual_size": number; "vms": number; "warnings"?: string[] };
+  type TemplateVersion = { "added_at": Time; "arch"?: string; "firmware"?: string; "format": ImageFormat; "least_cpu"?: string; "nodes": string[]; "only_for"?: Record<string, string>; "os"?: string; "reserved_until"?: Time; "sha256": string; "sha512"?: string; "size": number; "template": string; "url"?: string; "user"?: string; "version": string; "virtual_size": number; "vms": number; "warnings"?: string[] };
   type Time = string;
   type Unrecorded = { "has": string; "id": string; "ip": string; "name": string; "node": string };
   type UploadImport = { "choices"?: ImportChoices; "uploads": string[]; "without_disks"?: string[] };
@@ -157,7 +157,7 @@ declare namespace Api {
   type UserData = (string | { "base64": string });
   type UserDataInfo = { "digest": string; "keyed"?: boolean; "size": number };
   type Verdict = ("well" | "unknown" | "warning" | "wrong");
-  type VersionUpdate = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "newest"?: boolean; "os"?: string; "user"?: string; "version"?: string };
+  type VersionUpdate = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "newest"?: boolean; "os"?: string; "shared"?: boolean; "user"?: string; "version"?: string };
   type Vm = (Hardware & { "autostart"?: boolean; "backup_without"?: string; "bridge_macs"?: string[]; "cpus": number; "created_at": Time; "datasource"?: Datasource; "description"?: string; "desired": Desired; "disk": number; "expires_at"?: Time; "expiry_waits"?: boolean; "failover"?: string; "generation": number; "guest_id"?: string; "id": string; "imds"?: Imds; "instance_id"?: string; "ip": string; "labels": Record<string, string>; "mac": string; "max_loss"?: string; "memory": number; "name": string; "network_config"?: UserDataInfo; "node": string; "node_labels"?: string; "outside"?: string; "phase": Phase; "protected"?: boolean; "restart": RestartPolicy; "spread"?: string; "ssh_keys": string[]; "start_after"?: string; "status": VmStatus; "template": TemplateRef; "user_data"?: UserDataInfo });
   type VmAccess = { "closed": boolean; "in_lan": boolean; "networks": AccessNetwork[]; "outside": string; "rules": NetRule[]; "shut_out": number; "vms": AccessGroup[] };
   type VmCreate = { "address"?: string; "autostart"?: boolean; "backup_without"?: string; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cluster_card"?: boolean; "cpu_features"?: string; "cpu_model"?: string; "cpus"?: number; "datasource"?: Datasource; "description"?: string; "devices"?: string; "disk"?: number; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: string; "expires"?: string; "failover"?: string; "firmware"?: Firmware; "forwards"?: string[]; "generation_id"?: boolean; "imds"?: Imds; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "max_loss"?: string; "memory"?: number; "memory_max"?: number; "multiqueue"?: boolean; "name"?: string; "nested"?: boolean; "net_rate"?: string; "network_config"?: UserData; "node"?: string; "node_labels"?: string; "os"?: string; "outside"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "secure_boot"?: boolean; "spread"?: string; "ssh_keys"?: string[]; "start"?: boolean; "start_after"?: string; "template": string; "time_zone"?: string; "tpm"?: boolean; "user_data"?: UserData; "video_memory"?: string; "vlans"?: string };

@@ -27,7 +27,9 @@ export function whoText({ actor, person, token }, tokenNames) {
  */
 export function effectText({ subject, kind, changes = [], text = kind }, tokenNames) {
   const given = (/** @type {string} */ name) => changes.find(({ field }) => field === name)?.new;
-  const token = subject.kind === "token" && (given("description") || tokenNames?.get(subject.id ?? ""));
+  const former = changes.find(({ field }) => field === "description")?.old;
+  const known = given("description") || former || tokenNames?.get(subject.id ?? "");
+  const token = subject.kind === "token" && (known || (kind === "deleted" && subject.id));
   const name = token || (subject.name ?? "");
   const noun = given("kind") === "join" ? "join token" : subject.kind;
   const prefix =

@@ -85,7 +85,9 @@ export const providerRequest = (values) => ({
 });
 
 /** @param {Api.SsoChanged} plan @param {string} effect what happens to the sessions */
-export function planText({ sessions, tokens }, effect) {
-  const lasting = " These tokens were created with the present rights, and stay valid until you revoke them:";
-  return `${sessions ? count(sessions, "session") : "No session"} will ${effect}.${tokens.length ? lasting : ""}`;
+export function planText({ sessions, tokens, revoked = [], revoked_join_tokens = [] }, effect) {
+  const fate = tokens.length ? "stay valid until you revoke them" : "will be revoked";
+  const listed = ` These tokens were created with the present rights, and ${fate}:`;
+  const any = tokens.length + revoked.length + revoked_join_tokens.length;
+  return `${sessions ? count(sessions, "session") : "No session"} will ${effect}.${any ? listed : ""}`;
 }

@@ -2,9 +2,9 @@
 import { send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
 import { sentence, word } from "../logic/format.js";
-import { tokenText } from "../logic/history.js";
 import { planText, providerFields, providerRequest, sessionLength } from "../logic/sso.js";
 import { rightsFields, rightsRequest, scopeText } from "../logic/token-rights.js";
+import { tokenLines } from "../logic/tokens.js";
 import { resource } from "../store/resource.js";
 import { whyNoChange, whyNotLevel4 } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
@@ -32,12 +32,8 @@ async function apply(change) {
  */
 async function confirm(change, effect, question) {
   const plan = await change(DRY_RUN);
-  if (!question.risk && !plan.sessions && !plan.tokens.length) return apply(change);
-  /** @type {[Cell, Cell][]} */
-  const tokens = plan.tokens.map(({ id, description, person, role }) => [
-    tokenText(description || id, person),
-    { text: word(role), class: "soft nowrap" },
-  ]);
+  const tokens = tokenLines([...plan.tokens, ...(plan.revoked ?? [])], plan.revoked_join_tokens ?? []);
+  if (!question.risk && !plan.sessions && !tokens.length) return apply(change);
   const lines = tokens.length ? tokens : undefined;
   ask({ ...question, text: planText(plan, effect), lines, run: () => apply(change) });
 }

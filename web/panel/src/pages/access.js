@@ -1,10 +1,11 @@
 // Single sign-on, tokens, and the audit log of who did what.
-import { send } from "../api/client.js";
+import { read, send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
 import { count, duration, moment, word } from "../logic/format.js";
 import { effectText, tokenText, whoText } from "../logic/history.js";
 import { missingRight } from "../logic/rights.js";
 import { rightsFields, rightsRequest, scopeText } from "../logic/token-rights.js";
+import { createdBy, kindText, tokenLines } from "../logic/tokens.js";
 import { resource } from "../store/resource.js";
 import { go, route } from "../store/route.js";
 import { store, whyNoChange } from "../store/store.js";
@@ -57,19 +58,39 @@ function expiry({ expires_at }) {
   return left > 0 ? `in ${duration(left)}` : "expired";
 }
 
-/** @param {Api.ApiToken} token @returns {Action} */
-function revoke({ id, description }) {
-  const name = description || id;
-  /** @type {Dialog} */
-  const dialog = {
-    title: `Revoke ${name}?`,
-    text: "Programs and browsers that use this token lose access at once.",
+/** @param {Api.ApiToken} token @param {Api.ApiToken[]} all */
+async function askToRevoke({ id, description, session }, all) {
+  const created = createdBy(all, id, store.session?.token_id);
+  /** @type {Api.JoinToken[]} */
+  const allJoining = await read("/cluster/join-tokens");
+  const joining = allJoining.filter((token) => token.creators?.includes(id));
+  const lines = tokenLines(created, joining);
+  const effect = session
+    ? "This session ends at once. Other sessions of the same person go on."
+    : "Programs and browsers that use this token lose access at once.";
+  /** @type {Field} */
+  const also = { name: "also", kind: "check", label: "Revoke these tokens too", value: "yes" };
+  const steps = [
+    ...joining.map((it) => () => send("DELETE", `/cluster/join-tokens/${it.id}`)),
+    ...created.map((it) => () => send("DELETE", `/tokens/${it.id}`)),
+  ];
+  ask({
+    title: `Revoke ${description || id}?`,
+    text: lines.length ? `${effect} It has created these tokens:` : effect,
+    lines: lines.length ? lines : undefined,
+    fields: lines.length ? [also] : [],
     submit: "Revoke the token",
     cancel: "Keep it",
     risk: true,
-    run: () => send("DELETE", `/tokens/${id}`),
-  };
-  return { label: "Revoke…", name: `Revoke ${name}`, reason: whyNoChange("admin"), run: () => ask(dialog) };
+    async run(values) {
+      // After a failure, the next attempt goes on with the rest.
+      while (values.also && steps.length) {
+        await steps[0]();
+        steps.shift();
+      }
+      await send("DELETE", `/tokens/${id}`);
+    },
+  });
 }
 
 export default view(html, (life) => {
@@ -127,12 +148,20 @@ export default view(html, (life) => {
             href: byActor({ kind: "token", id }),
           }),
         },
+        { title: "Kind", class: "mid", cell: (token) => kindText(token, store.session?.token_id) },
         { title: "Role", cell: (token) => word(token.role) },
         { title: "Scope", cell: (token) => ({ text: scopeText(token), class: "clamp" }) },
         { title: "Created", class: "mid nowrap", cell: (token) => moment(token.created_at, store.now) },
         { title: "Expires", class: "nowrap", isLabelled: true, cell: expiry },
       ],
-      actions: (token) => [revoke(token)],
+      actions: (token) => [
+        {
+          label: "Revoke…",
+          name: `Revoke ${token.description || token.id}`,
+          reason: whyNoChange("admin"),
+          run: () => askToRevoke(token, tokens.value ?? []),
+        },
+      ],
     }),
     auditTable: table({
       caption: "Audit log",

@@ -277,6 +277,7 @@ const laterSteps = {
     await closed(page);
     await button(page, "Turn off…").click();
     await sees(dialog(page), "3 sessions will end");
+    await sees(dialog(page), "will be revoked");
     await sees(dialog(page), "deployments (administrator)");
     await submit(page, "Turn it off");
     await sees(page, "With a token");
@@ -301,9 +302,10 @@ const laterSteps = {
     assert.deepEqual([...member.errors, ...visitor.errors], []);
   },
 
-  async "token revoke --person ends the sessions and tokens of a person"() {
+  async "token revoke --person ends the sessions of a person"() {
     const { stdout } = await waifuctl(floating, "token revoke --person administrator --yes");
-    assert.match(stdout, /deployments, by administrator/);
+    assert.match(stdout, /administrator/);
+    assert.doesNotMatch(stdout, /deployments/);
     await button(visitor, SIGN_IN).waitFor();
   },
 };

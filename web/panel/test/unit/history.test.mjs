@@ -12,3 +12,8 @@ test("the node's words follow the subject", () => {
   assert.equal(sentence({ kind: "node", name: "a" }), "The node a was created");
   assert.equal(sentence({ kind: "token", id: "1" }, [{ field: "kind", new: "join" }]), "A join token was created");
 });
+
+test("a revocation names its token", () => {
+  const name = (changes) => effectText({ subject: { kind: "token", id: "1" }, kind: "deleted", changes })[1].text;
+  assert.deepEqual([name([{ field: "description", old: "team a2" }]), name([])], ["team a2", "1"]);
+});

@@ -19,7 +19,6 @@ const NOT_CALLED = {
   "the side of waifuctl in a login that the panel approves": ["POST /sign-in/codes", "POST /sign-in/codes/poll"],
   "a browser has no SSH client; it has the console": ["POST /vms/{name}/shell"],
   "adding the entry reports the same mistakes": ["GET /catalog/{name}/check"],
-  "a join line works once, and expires by itself": ["GET /cluster/join-tokens", "DELETE /cluster/join-tokens/{id}"],
   "they change every VM of the cluster, and are kept in a file": ["GET /cluster/cloud-init", "PUT /cluster/cloud-init"],
   "they change the certificates that the panel itself depends on": [
     "POST /cluster/https-ca",

@@ -66,9 +66,10 @@ test("the end of a session has its time on any day", () => {
   assert.deepEqual([after(1), after(12)], ["at 18:05", "on 5 Jan at 05:05"]);
 });
 
-test("a plan mentions tokens only if some stay", () => {
+test("a plan mentions tokens only if some stay or end", () => {
   assert.equal(planText({ sessions: 0, tokens: [] }, "end"), "No session will end.");
   assert.match(planText({ sessions: 2, tokens: [{}] }, "end"), /^2 sessions will end\. .* stay valid/);
+  assert.match(planText({ sessions: 2, tokens: [], revoked: [{}] }, "end"), /will be revoked:$/);
 });
 
 test("the code of a login survives a sign-in", () => {

@@ -2,7 +2,8 @@
 
 use axum::{
     Json, Router,
-    extract::State,
+    extract::{RawQuery, State},
+    response::{IntoResponse as _, Redirect},
     routing::{get, post},
 };
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
@@ -45,6 +46,7 @@ pub(super) struct Answers {
     pub(super) keys: Value,
     /// For the code `good`.
     pub(super) id_token: String,
+    /// Claims, or a text that is a JWT.
     pub(super) userinfo: Value,
 }
 
@@ -62,18 +64,32 @@ impl Provider {
         let configuration = json!({
             "issuer": issuer, "authorization_endpoint": format!("{issuer}auth"), "jwks_uri": format!("{issuer}keys"),
             "token_endpoint": format!("{issuer}token"), "userinfo_endpoint": format!("{issuer}me"),
+            "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
         });
         let token = async |State(answers): Shared, form: String| {
+            // The client is registered for the secret in the body. An unknown redirect URI is answered as by Authentik.
+            if !form.contains("client_secret=s3cret") || form.contains("unknown") {
+                return (StatusCode::BAD_REQUEST, Json(json!({ "error": "invalid_client" })));
+            }
             if !form.contains("&code=good&") {
                 return (StatusCode::BAD_REQUEST, Json(json!({ "error": "invalid_grant" })));
             }
             (StatusCode::OK, Json(json!({ "id_token": answers.lock().unwrap().id_token, "access_token": "a" })))
         };
+        let userinfo = async |State(answers): Shared| match answers.lock().unwrap().userinfo.clone() {
+            Value::String(signed) => ([("content-type", "application/jwt")], signed).into_response(),
+            claims => Json(claims).into_response(),
+        };
+        // As Pocket ID does.
+        let page = async |RawQuery(query): RawQuery| {
+            Redirect::to(if query.unwrap().contains("unknown") { "/interaction/error?error=x" } else { "/login" })
+        };
         let answers = Arc::new(Mutex::new(Answers { keys: key.public(), ..Answers::default() }));
         let router = Router::new()
             .route("/.well-known/openid-configuration", get(async move || Json(configuration)))
             .route("/keys", get(async |State(answers): Shared| Json(answers.lock().unwrap().keys.clone())))
-            .route("/me", get(async |State(answers): Shared| Json(answers.lock().unwrap().userinfo.clone())))
+            .route("/me", get(userinfo))
+            .route("/auth", get(page))
             .route("/token", post(token))
             .with_state(answers.clone());
         let server = tokio::spawn(async { axum::serve(listener, router).await.unwrap() });

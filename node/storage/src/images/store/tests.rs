@@ -104,6 +104,7 @@ fn record(image: &ImportedImage) -> TemplateVersion {
         sha512: None,
         converted: Some(image.image),
         reserved_until: None,
+        only_for: None,
         system: Default::default(),
     }
 }

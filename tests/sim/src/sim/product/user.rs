@@ -73,6 +73,7 @@ impl User {
             sha512: None,
             converted: None,
             reserved_until: None,
+            only_for: None,
             system: Default::default(),
         })))
     }

@@ -13,12 +13,20 @@ export function askForTemplate(vm, snapshot) {
   ask({
     title: `Make a template of ${snapshot ? `the snapshot ${snapshot}` : vm.name}`,
     text: `It gets a copy of the root disk, with all that is on it. ${MAY_CLOSE}`,
-    fields: [nameField(vm.name)],
+    fields: [
+      nameField(vm.name),
+      {
+        name: "shared",
+        kind: "check",
+        label: "Share it with all teams",
+        hint: `Otherwise, only those who can see ${vm.name} can use it.`,
+      },
+    ],
     submit: "Make the template",
     cancel: "Close",
     isQueued: true,
-    run({ name }) {
-      const source = query({ vm: vm.id, snapshot });
+    run({ name, shared }) {
+      const source = query({ vm: vm.id, snapshot, shared: shared && "true" });
       const template = encodeURIComponent(name);
       const make = () => send("POST", `/templates/${template}/from-vm${source}`, undefined, { vmId: vm.id });
       return queued(`Add ${name}`, () => make().then(added));
