@@ -16,8 +16,16 @@ options:
     elements: dict
     required: true
   prune:
-    description: Delete the VMs that have all these labels and are in no document.
+    description: Delete the VMs that have all these labels and are in no document. It implies C(prune_network).
     type: dict
+  prune_network:
+    description: Delete the rules and forwards that no document has, for the targets of those that one has.
+    type: bool
+    default: false
+  confirm_losses:
+    description: Allow labels with which a VM loses its last firewall rule, an isolation or its last backup schedule.
+    type: bool
+    default: false
   state:
     description: With C(absent), the VMs of the documents are deleted. They need only C(kind) and C(name).
     choices: [present, absent]
@@ -53,16 +61,21 @@ def delete(module, waifuctl):
 def main():
     options = {"documents": {"type": "list", "elements": "dict", "required": True}, "prune": {"type": "dict"}}
     options["state"] = {"choices": ["present", "absent"], "default": "present"}
+    options.update({name: {"type": "bool", "default": False} for name in ("prune_network", "confirm_losses")})
     module = QuietModule(options, supports_check_mode=True)
     waifuctl = module.get_bin_path("waifuctl", required=True)
     if module.params["state"] == "absent":
         delete(module, waifuctl)
     command = [waifuctl, "apply", "--file=-", "--output=json", "--yes"]
     labels = [f"--label={key}={value}" for key, value in (module.params["prune"] or {}).items()]
-    command += ["--prune", *labels] if labels else []
+    command += ["--prune", *labels] if labels or module.params["prune_network"] else []
+    command += [] if module.params["confirm_losses"] else ["--refuse-losses"]
     command += ["--dry-run"] if module.check_mode else []
     status, output, errors = module.run_command(command, data=json.dumps(module.params["documents"], ensure_ascii=False))
     steps = json.loads(output or "[]")
+    for step in steps:
+        for note in step.get("notes", []):
+            module.warn(f"{step['kind']} {step['name']}: {note}")
     changes = [step for step in steps if step["action"] != "unchanged" and "error" not in step and "why" not in step]
     result = {"changed": bool(changes), "steps": steps, "diff": [diff(step) for step in changes]}
     # By default, Ansible adds the arguments to the result, which it prints and logs with -vvv.

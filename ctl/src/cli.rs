@@ -388,7 +388,6 @@ mod tests {
     fn invalid_command_lines_are_rejected() {
         for line in [
             "apply",
-            "apply -f web.yaml --prune",
             "apply -f web.yaml -l app=shop",
             "apply -f web.yaml --schema",
             "export",

@@ -222,6 +222,11 @@ impl Change {
         Some(Error { exit: *exit, code: None, text: format!("{}: {}", self.0.object, why.join("\n")) })
     }
 
+    /// The protections that the VM loses with its labels. [`Call::make`] confirms them.
+    pub fn losses(&self) -> impl Iterator<Item = &str> {
+        self.0.action.losses().iter().map(|loss| loss.text.as_str())
+    }
+
     pub fn notes(&self) -> impl Iterator<Item = String> {
         self.0.notes.iter().map(|note| format!("{}: {note}", self.0.object))
     }

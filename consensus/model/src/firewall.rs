@@ -2,6 +2,7 @@
 //!
 //! Rules have no order, and name no node and no VM's address, so they follow a VM everywhere. [`Policy`] turns them into addresses.
 
+mod coverage;
 mod policy;
 
 pub use policy::{Barrier, Between, Decision, Guest, Opening, Policy, Reason};

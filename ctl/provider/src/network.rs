@@ -19,6 +19,10 @@ use waifud_model::{firewall, ids::VmId};
 
 pub(crate) struct Forward;
 
+/// The attributes whose absence opens more. An empty value is refused, and a state has null for none: a configuration that is
+/// generated from it must be valid.
+const LIMITS: [&str; 3] = ["ports", "at", "from"];
+
 impl Resource for Forward {
     const NAME: &str = "waifud_forward";
     const ABOUT: &str = "Ports of all hosts, or a floating address, that lead to VMs. It needs one of `vm`, `labels` and \
@@ -41,6 +45,9 @@ impl Resource for Forward {
         // After a restore, the id would lead to the VM that was replaced.
         if text(config, "vm").parse::<VmId>().is_ok() {
             return Err(Error::usage("vm: write the VM's name, not its id"));
+        }
+        if let Some(name) = LIMITS.into_iter().find(|name| is_empty(&config[*name]) && !config[*name].is_null()) {
+            return Err(Error::usage(format!("{name} is empty; to open the forward without this limit, leave it out")));
         }
         if config.values().all(is_known) { Self::request(config).map(drop) } else { Ok(()) }
     }
@@ -256,7 +263,11 @@ impl Rule {
 /// The attributes that a configuration can set, with empty values for those that are not set.
 fn fields<R: Resource>(values: &Object) -> Object {
     let settable = R::attributes().into_iter().filter(|attribute| attribute.optional);
-    let value = |of: &Attribute| values.get(&of.name).filter(|value| !value.is_null()).cloned().unwrap_or(of.empty());
+    let value = |of: &Attribute| match values.get(&of.name).filter(|value| !is_empty(value)) {
+        Some(value) => value.clone(),
+        None if R::NAME == Forward::NAME && LIMITS.contains(&of.name.as_str()) => Value::Null,
+        None => of.empty(),
+    };
     settable.map(|attribute| (attribute.name.clone(), value(&attribute))).collect()
 }
 
@@ -292,7 +303,7 @@ mod tests {
         let plan = |values| planned::<Forward, _>(Some(&prior), &config::<Forward>(values), Forward::request);
         assert_eq!(plan(json!({ "vm": "web", "ports": "8080:80", "from": ["10.0.0.1"] })), prior);
         let opened = plan(json!({ "vm": "web", "ports": "8080:80" }));
-        assert_eq!((&opened["from"], &opened["id"]), (&json!([]), &unknown()));
+        assert_eq!((&opened["from"], &opened["id"]), (&Value::Null, &unknown()));
         assert_eq!(plan(json!({ "vm": unknown(), "ports": "8080:80" }))["vm"], unknown());
     }
 
@@ -302,6 +313,19 @@ mod tests {
             |from| Rule::validate(&config::<Rule>(json!({ "to": { "app": "db" }, "ports": "5432", "from": from })));
         assert!(validate(json!({})).is_err());
         assert!(validate(json!(null)).is_ok() && validate(json!({ "app": "web" })).is_ok());
+    }
+
+    #[test]
+    fn empty_limit_does_not_open_a_forward() {
+        let limited = json!({ "vm": unknown(), "ports": "80", "at": "192.0.2.50", "from": ["192.0.2.7"] });
+        for (name, empty) in [("from", json!([])), ("ports", json!("")), ("at", json!(""))] {
+            let mut config = config::<Forward>(limited.clone());
+            assert!(Forward::validate(&config).is_ok());
+            config[name] = empty;
+            assert!(Forward::validate(&config).unwrap_err().text.starts_with(name));
+        }
+        let imported = fields::<Forward>(&object(json!({ "vm": "web", "ports": "80/tcp" })));
+        assert!(Forward::validate(&imported).is_ok());
     }
 
     #[test]

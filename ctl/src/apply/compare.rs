@@ -3,6 +3,7 @@
 //! Fields that the document leaves out are ignored. user-data and network-config are compared by digest, and only their digest and
 //! size are shown, because they often contain secrets.
 
+use super::expiry::{self, Verdict};
 use crate::{time::parse_every, views::replica::interval};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Display};
@@ -13,10 +14,9 @@ use waifud_api::{
     template::TemplateSelector,
     user_data::{UserDataIn, UserDataInfo},
     vm::{TemplateRef, Vm, VmCreate},
-    vm_change::VmUpdate,
+    vm_change::{Loss, VmUpdate},
 };
 use waifud_model::{
-    expiry::Life,
     failover::FailoverPolicy,
     labels::{LabelPatch, Labels},
     name::{DiskName, TemplateName},
@@ -62,6 +62,8 @@ pub(crate) struct Difference {
     pub(crate) running: Option<bool>,
     /// Disks that would be deleted.
     pub(crate) lost: Vec<(DiskName, ByteSize)>,
+    /// The protections that the cluster says the VM loses with its labels.
+    pub(crate) losses: Vec<Loss>,
     /// Differences that no change can resolve, and what to do instead.
     pub(crate) cannot: Vec<String>,
     /// Fields that only apply to new VMs, or that could not be compared.
@@ -76,6 +78,7 @@ pub(crate) fn compare(document: &VmDocument, vm: &Vm) -> Difference {
         return found.difference;
     }
     found.creation_fields(document, vm);
+    found.expiry(document, vm);
     found.sizes(document, vm);
     found.devices(document, vm);
     found.upkeep(document, vm);
@@ -153,9 +156,16 @@ impl Finder {
         if let Some(address) = document.address.filter(|address| *address != vm.ip) {
             self.difference.notes.push(format!("address: it has {}; {address} would only apply to a new VM", vm.ip));
         }
-        if let Some(life) = document.expires.filter(|life| (*life == Life::Unlimited) != vm.expires_at.is_none()) {
-            let how = format!("waifuctl set {} --expires {life}", vm.name);
-            self.difference.notes.push(format!("expires: {life} would only apply to a new VM; for this one: {how}"));
+    }
+
+    fn expiry(&mut self, document: &VmDocument, vm: &Vm) {
+        match document.expires.map(|life| expiry::compare(life, vm)) {
+            None | Some(Verdict::Same) => {}
+            Some(Verdict::Ignored(why)) => self.difference.notes.push(why),
+            Some(Verdict::Longer(change, at)) => {
+                self.field("expires", shown(vm.expires_at), shown(at));
+                self.difference.update.expires = Some(change);
+            }
         }
     }
 

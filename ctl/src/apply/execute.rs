@@ -50,6 +50,8 @@ pub(crate) struct Outcome {
     error: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fields: Vec<Field>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 impl Row for Outcome {
@@ -82,6 +84,7 @@ struct StartedStep {
     object: Object,
     action: &'static str,
     fields: Vec<Field>,
+    notes: Vec<String>,
     end: Result<Option<(Vm, Goal)>, StepError>,
 }
 
@@ -98,11 +101,17 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
     let mut started = Vec::new();
     let new_rules = rules::request(&plan);
     let mut rules_added = None;
-    for Step { object, action, .. } in plan.steps {
+    for Step { object, action, notes } in plan.steps {
         let (word, fields) = (action.word(), action.details().0.to_vec());
         let end = match action {
             // The plan has already shown the reason.
             Action::Cannot { exit, why, .. } => Err(StepError { exit, outcome: "refused", why: why.join("; ") }),
+            Action::Surplus { why } => Err(StepError { exit: Exit::Partly, outcome: "kept", why: why.join("; ") }),
+            // Without the new rules, its VMs might lose their last one.
+            Action::DeleteRule { .. } if matches!(rules_added, Some(Err(_))) => {
+                let message = "it stays, because the new rules cannot be added".to_owned();
+                Err(report_failure(context, &object, &Failure::Ended { exit: Exit::Failed, message, hint: None }))
+            }
             Action::Rule { .. } => {
                 if rules_added.is_none() {
                     let added = rules::add(context, &new_rules).await;
@@ -116,10 +125,10 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
             }
             action => take(context, action).await.map_err(|failure| report_failure(context, &object, &failure)),
         };
-        started.push(StartedStep { object, action: word, fields, end });
+        started.push(StartedStep { object, action: word, fields, notes, end });
     }
     let (mut outcomes, mut ends) = (Vec::new(), Vec::new());
-    for StartedStep { object, action, fields, end } in started {
+    for StartedStep { object, action, fields, notes, end } in started {
         let end = match end {
             Ok(Some((vm, goal))) => {
                 settle(context, vm, goal).await.map_err(|failure| report_failure(context, &object, &failure))
@@ -133,7 +142,7 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
             Err(StepError { exit, outcome, why }) => (exit, outcome, Some(why)),
         };
         ends.push(exit);
-        outcomes.push(Outcome { object, action, outcome, error, fields });
+        outcomes.push(Outcome { object, action, outcome, error, fields, notes });
     }
     (outcomes, ends)
 }
@@ -163,7 +172,13 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
         Action::Label { node, fields, update } => label(context, &node, &fields, &update).await.map(|()| None),
         Action::Forward { request, fields } => forward(context, &request, !fields.is_empty()).await.map(|()| None),
         Action::Delete { vm } => delete(context, *vm).await,
-        Action::Rule { .. } | Action::Unchanged | Action::Cannot { .. } => Ok(None),
+        Action::DeleteForward { forward, .. } => {
+            context.value(wait::accepted(context.client.delete_forward(forward.id)).await?);
+            context.progress.done(&format!("forward {} is deleted", forward.opening), "");
+            Ok(None)
+        }
+        Action::DeleteRule { id } => rules::delete(context, id).await.map(|()| None),
+        Action::Rule { .. } | Action::Unchanged | Action::Surplus { .. } | Action::Cannot { .. } => Ok(None),
     }
 }
 
@@ -222,6 +237,8 @@ pub(crate) async fn complete(
     let is_held = is_held(wanted, request);
     let starts = request.start;
     let mut difference = compare(&wanted.document, &vm);
+    // The request had it. Clocks that differ could make it look shorter.
+    difference.update.expires = None;
     if difference.update.firmware == Some(Firmware::Bios) && vm.hardware.secure_boot {
         difference.update.secure_boot = Some(wanted.document.secure_boot.unwrap_or(false));
     }

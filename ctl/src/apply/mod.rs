@@ -13,13 +13,16 @@
 //! ```
 //!
 //! Nothing is stored between runs: each plan compares the files with the current state. Fields that a file leaves out are not
-//! changed, and nothing is deleted that was not requested by name or by label.
+//! changed, and nothing is deleted that was not requested by name or by `--prune`.
 
 pub(crate) mod compare;
 pub(crate) mod execute;
+pub(crate) mod expiry;
 pub(crate) mod export;
 mod forwards;
+mod network;
 pub(crate) mod plan;
+mod prune;
 pub(crate) mod read;
 mod rules;
 pub(crate) mod show;

@@ -8,13 +8,16 @@ use super::{
 use serde::Serialize;
 use waifud_api::{
     cloud_init::CloudInit,
-    forward::ForwardCreate,
+    exit::Exit,
+    forward::{Forward, ForwardCreate},
     node::NodeUpdate,
     template::VersionUpdate,
     vm::{Placement, Vm, VmCreate},
+    vm_change::Loss,
 };
 use waifud_model::{
     firewall::Rule,
+    ids::RuleId,
     name::{NodeName, TemplateName},
 };
 
@@ -29,6 +32,14 @@ pub(crate) struct Step {
     pub(crate) object: Object,
     pub(crate) action: Action,
     pub(crate) notes: Vec<String>,
+}
+
+impl Step {
+    /// The step for an object that `--prune` may not delete.
+    pub(super) fn undeletable(object: Object, why: &str, exit: Exit) -> Self {
+        let why = vec![format!("it is not in any file, but cannot be deleted: {why}")];
+        Self { object, action: Action::Cannot { fields: Vec::new(), why, exit }, notes: Vec::new() }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -54,6 +65,14 @@ impl Object {
 
     pub(crate) fn node(name: impl ToString) -> Self {
         Self { kind: "node", name: name.to_string() }
+    }
+
+    pub(super) fn forward(opening: impl ToString) -> Self {
+        Self { kind: "forward", name: opening.to_string() }
+    }
+
+    pub(super) fn rule(text: impl ToString) -> Self {
+        Self { kind: "rule", name: text.to_string() }
     }
 }
 
@@ -99,11 +118,24 @@ pub(crate) enum Action {
     Delete {
         vm: Box<Vm>,
     },
+    /// Deletes a forward that no file has. One that overlaps a new one must go before that is added.
+    DeleteForward {
+        forward: Box<Forward>,
+        is_in_the_way: bool,
+    },
+    /// Deletes a rule that no file has, after the new ones are added.
+    DeleteRule {
+        id: RuleId,
+    },
+    /// Keeps a rule or a forward that no file has, although it admits more than they do. That fails the run.
+    Surplus {
+        why: Vec<String>,
+    },
     /// The wanted state cannot be reached; `why` gives the reasons and what to do instead.
     Cannot {
         fields: Vec<Field>,
         why: Vec<String>,
-        exit: waifud_api::exit::Exit,
+        exit: Exit,
     },
 }
 
@@ -116,6 +148,7 @@ impl Action {
                 (fields, &[])
             }
             Self::Cannot { fields, why, .. } => (fields, why),
+            Self::Surplus { why } => (&[], why),
             _ => (&[], &[]),
         }
     }
@@ -127,7 +160,8 @@ impl Action {
             Self::Forward { fields, .. } if fields.is_empty() => "create",
             Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } | Self::Forward { .. } => "change",
             Self::Unchanged => "unchanged",
-            Self::Delete { .. } => "delete",
+            Self::Delete { .. } | Self::DeleteForward { .. } | Self::DeleteRule { .. } => "delete",
+            Self::Surplus { .. } => "surplus",
             Self::Cannot { .. } => "cannot",
         }
     }
@@ -139,9 +173,10 @@ impl Action {
             Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } => 1,
             Self::Forward { fields, .. } if !fields.is_empty() => 1,
             Self::Create { .. } | Self::Forward { .. } | Self::Rule { .. } => 2,
-            Self::Delete { .. } => 3,
+            Self::Delete { .. } | Self::DeleteForward { .. } | Self::DeleteRule { .. } => 3,
             Self::Unchanged => 4,
             Self::Cannot { .. } => 5,
+            Self::Surplus { .. } => 6,
         }
     }
 
@@ -154,10 +189,16 @@ impl Action {
         }
     }
 
+    /// The protections that its VM loses.
+    pub(crate) fn losses(&self) -> &[Loss] {
+        if let Self::Change { difference, .. } = self { &difference.losses } else { &[] }
+    }
+
     /// The data that the action deletes.
     pub(crate) fn loses(&self, object: &Object) -> Option<String> {
         match self {
             Self::Delete { vm } => Some(format!("{object} on {} with its disks", vm.node)),
+            Self::DeleteForward { .. } | Self::DeleteRule { .. } => Some(object.to_string()),
             Self::Change { difference, .. } if !difference.lost.is_empty() || difference.replica == Some(None) => {
                 let mut disks: Vec<_> = difference.lost.iter().map(|(name, size)| format!("{name} ({size})")).collect();
                 disks.extend((difference.replica == Some(None)).then(|| "the replica".to_owned()));
@@ -169,10 +210,22 @@ impl Action {
 }
 
 impl Plan {
-    /// The question to confirm deletions; none if the plan deletes nothing.
+    /// The question to confirm deletions and lost protections; none if the plan has neither.
     pub(crate) fn question(&self) -> Option<String> {
         let lost: Vec<_> = self.steps.iter().filter_map(|step| step.action.loses(&step.object)).collect();
-        (!lost.is_empty()).then(|| format!("Delete {}? This cannot be undone.", lost.join("; ")))
+        let deletions = (!lost.is_empty()).then(|| format!("Delete {}? This cannot be undone.", lost.join("; ")));
+        let losses = self.steps.iter().flat_map(|step| step.action.losses()).map(|loss| loss.text.as_str());
+        let losses = Vec::from_iter(losses).join("; ");
+        let labels = (!losses.is_empty()).then(|| format!("Change the labels, although {losses}?"));
+        labels.into_iter().chain(deletions).reduce(|one, other| format!("{one} {other}"))
+    }
+
+    /// Refuses the changes by which a VM loses a protection.
+    pub(crate) fn refuse_losses(&mut self) {
+        for Step { action, .. } in self.steps.iter_mut().filter(|step| !step.action.losses().is_empty()) {
+            let why = action.losses().iter().map(|loss| format!("{}; to accept that, set confirm_losses", loss.text));
+            *action = Action::Cannot { fields: action.details().0.to_vec(), why: why.collect(), exit: Exit::Usage };
+        }
     }
 
     pub(crate) fn sort(&mut self) {

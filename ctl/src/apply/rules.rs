@@ -2,6 +2,7 @@
 //! the next one opens. No VM is created or labelled before that, because it would be open in between.
 
 use super::{
+    network::Network,
     plan::{Action, Object, Plan, Step},
     survey::describe,
 };
@@ -10,28 +11,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     firewall::NetRulesChange,
+    vm_change::Loss,
 };
-use waifud_model::firewall::Rule;
+use waifud_model::{firewall::Rule, ids::RuleId};
 
 pub(super) const WITHOUT_RULES: &str = "it may need the new rules, which cannot be added";
 
 /// Adds a step for each rule to a plan that has those of the VMs.
-pub(super) async fn plan(context: &Context, wanted: Vec<Rule>, plan: &mut Plan) -> Result<(), Failure> {
-    if wanted.is_empty() {
-        return Ok(());
-    }
-    let present = context.client.net_rules().await.map_err(|error| Failure::from(error).of_firewall())?;
-    let present: BTreeSet<_> = context.value(present).iter().map(|rule| rule.id).collect();
+pub(super) async fn plan(context: &Context, network: &Network, plan: &mut Plan) -> Result<(), Failure> {
+    let present: BTreeSet<_> = network.rules.iter().map(Rule::id).collect();
     // The exports of two VMs may have the same rule.
-    let wanted: BTreeMap<_, _> = wanted.into_iter().map(|rule| (rule.to_string(), rule)).collect();
+    let wanted: BTreeMap<_, _> = network.wanted_rules.iter().map(|rule| (rule.to_string(), rule.clone())).collect();
     let step = |(name, rule): (String, Rule)| {
         let action = if present.contains(&rule.id()) { Action::Unchanged } else { Action::Rule { rule } };
-        Step { object: Object { kind: "rule", name }, action, notes: Vec::new() }
+        Step { object: Object::rule(name), action, notes: Vec::new() }
     };
     plan.steps.extend(wanted.into_iter().map(step));
     let request = request(plan);
     if request.add.is_empty() {
         return Ok(());
+    }
+    // The dry runs of the VMs have not counted the new rules, which close them before their labels change.
+    for step in &mut plan.steps {
+        if let Action::Change { wanted, difference, .. } = &mut step.action
+            && let Some(labels) = &wanted.document.labels
+            && network.wanted_rules.iter().any(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels))
+        {
+            difference.losses.retain(|loss| loss.of != Loss::RULES);
+            difference.update.confirm_losses = !difference.losses.is_empty();
+        }
     }
     let is_new = |step: &&mut Step| matches!(step.action, Action::Rule { .. });
     match context.client.change_net_rules(&request, true, &IdempotencyKey::random()).await {
@@ -72,5 +80,12 @@ pub(super) async fn add(context: &Context, request: &NetRulesChange) -> Result<(
     let key = IdempotencyKey::random();
     let added = context.value(wait::accepted(context.client.change_net_rules(request, false, &key)).await?);
     added.rules.iter().for_each(|rule| context.progress.done(&format!("rule {} is added", rule.text), ""));
+    Ok(())
+}
+
+pub(super) async fn delete(context: &Context, id: RuleId) -> Result<(), Failure> {
+    let (request, key) = (NetRulesChange { add: Vec::new(), delete: vec![id] }, IdempotencyKey::random());
+    let deleted = context.value(wait::accepted(context.client.change_net_rules(&request, false, &key)).await?);
+    deleted.rules.iter().for_each(|rule| context.progress.done(&format!("rule {} is deleted", rule.text), ""));
     Ok(())
 }

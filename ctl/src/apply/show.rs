@@ -10,7 +10,7 @@ use crate::{
     views::{forward::requested_target, placement::reasons},
 };
 use std::{collections::BTreeMap, fmt::Write as _};
-use waifud_api::vm::VmCreate;
+use waifud_api::{forward::ForwardCreate, vm::VmCreate};
 
 /// Longer values are cut, because labels and descriptions can be very long.
 const VALUE_MAX: usize = 60;
@@ -33,9 +33,9 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
         Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } | Action::Forward { .. } => {
             ("~", Tone::Warn)
         }
-        Action::Delete { .. } => ("-", Tone::Bad),
+        Action::Delete { .. } | Action::DeleteForward { .. } | Action::DeleteRule { .. } => ("-", Tone::Bad),
         Action::Unchanged => ("=", Tone::Plain),
-        Action::Cannot { .. } => ("!", Tone::Bad),
+        Action::Cannot { .. } | Action::Surplus { .. } => ("!", Tone::Bad),
     };
     let what = match &step.action {
         Action::AddVersion { wanted } => from(&wanted.image),
@@ -45,7 +45,9 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
             format!("{}{}", made_of(request), place.unwrap_or_default())
         }
         Action::Change { vm, .. } => format!("on {}", vm.node),
-        Action::Forward { request, .. } => format!("to {}", requested_target(request)),
+        Action::Forward { request, .. } => opened(request),
+        Action::DeleteForward { forward, .. } => format!("{}: not in any file", opened(&forward.request())),
+        Action::DeleteRule { .. } | Action::Surplus { .. } => "not in any file".to_owned(),
         Action::Rule { .. } => "new".to_owned(),
         Action::Label { .. } => "labels".to_owned(),
         Action::Delete { vm } => format!("on {}, disk {}: not in any file", vm.node, vm.disk),
@@ -94,6 +96,16 @@ fn from(image: &Image) -> String {
     }
 }
 
+/// `to web-1, port 80, from all`.
+fn opened(forward: &ForwardCreate) -> String {
+    let ports = match forward.ports {
+        _ if forward.cluster => String::new(),
+        Some(ports) => format!(", port {}", ports.inner),
+        None => ", all ports".to_owned(),
+    };
+    format!("to {}{ports}, from {}", requested_target(forward), super::forwards::sources(forward))
+}
+
 /// `debian-12, 2 CPUs, 4 GiB, disk 20 GiB, not started`.
 fn made_of(request: &VmCreate) -> String {
     let cpus = if request.cpus == 1 { "1 CPU".to_owned() } else { format!("{} CPUs", request.cpus) };
@@ -115,7 +127,8 @@ fn counts(plan: &Plan) -> String {
             Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } | Action::Forward { .. } => {
                 "to change"
             }
-            Action::Delete { .. } => "to delete",
+            Action::Delete { .. } | Action::DeleteForward { .. } | Action::DeleteRule { .. } => "to delete",
+            Action::Surplus { .. } => "not in any file",
             Action::Unchanged => "unchanged",
             Action::Cannot { .. } => "that cannot be done",
         };

@@ -6,7 +6,9 @@
 use super::{
     compare::{self, Difference, Field},
     forwards,
+    network::Network,
     plan::{Action, Object, Plan, Step},
+    prune::{self, Named},
     read::{Wanted, WantedNode, WantedTemplate, WantedVm},
     rules,
 };
@@ -22,7 +24,6 @@ use waifud_api::{
     cloud_init::{CloudInit, CloudInitQuery},
     document::VmDocument,
     exit::Exit,
-    filter::{Filter, Term},
     node::NodeUpdate,
     problem::Problem,
     replica::ReplicateQuery,
@@ -35,11 +36,10 @@ use waifud_model::{
     level,
     name::{Names, TemplateName, VmName},
     settings::is_blank,
-    vm::Phase,
 };
 
 /// The number of parallel requests: enough to plan a hundred VMs quickly without loading the nodes.
-const AT_ONCE: usize = 8;
+pub(super) const AT_ONCE: usize = 8;
 
 /// What earlier steps of the plan bring, so that the cluster cannot check a new VM that needs it yet.
 #[derive(Debug, Default)]
@@ -74,8 +74,9 @@ impl Coming {
     }
 }
 
-/// Makes the plan. VMs that have all labels in `prune` but are not in `wanted` are deleted; if `prune` is empty, none are.
-pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -> Result<Plan, Failure> {
+/// Makes the plan. With `prune`, it deletes the rules and forwards that `wanted` lacks for its targets, and the VMs that it lacks
+/// and that have all these labels; if there are no labels, no VMs.
+pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: Option<&[Label]>) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
     let mut coming = Coming::default();
     if !wanted.templates.is_empty() {
@@ -91,7 +92,12 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
     let steps = stream::iter(wanted.nodes).map(|node| labels(context, node)).buffered(AT_ONCE);
     plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
     coming.node_labels = plan.steps.iter().any(|step| matches!(step.action, Action::Label { .. }));
-    let kept: BTreeSet<VmName> = wanted.vms.iter().map(|vm| vm.document.name.clone()).collect();
+    let mut named = Named { described: BTreeSet::new(), awaited: BTreeMap::new() };
+    for WantedVm { document, .. } in &wanted.vms {
+        named.described.insert(document.name.clone());
+        let awaited = document.start_after.iter().flat_map(|names| names.iter());
+        named.awaited.extend(awaited.map(|name| (name.clone(), document.name.clone())));
+    }
     let found = stream::iter(wanted.vms).map(|vm| with_present(context, vm)).buffered(AT_ONCE);
     let mut found: Vec<_> = found.try_collect().await?;
     coming.add_vms(&Vec::from_iter(found.iter().filter(|(_, vm)| vm.is_none()).map(|(wanted, _)| &wanted.document)));
@@ -103,26 +109,26 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
             None => new(context, wanted, &coming).await?,
         });
     }
+    let forwards = wanted.forwards.into_iter().map(|forward| forward.document).collect();
+    let mut network = Network::read(context, (forwards, wanted.rules), &plan, prune.is_some()).await?;
+    if let Some(labels) = prune.filter(|labels| !labels.is_empty()) {
+        plan.steps.extend(prune::steps(context, labels, &named, &mut network).await?);
+    }
     let gets_card = |step: &Step, name: &VmName| matches!(&step.action, Action::Change { vm, difference, .. } if vm.name == *name && difference.update.cluster_card.is_some());
     let is_coming =
         |name: &VmName| coming.vms.contains_key(name) || plan.steps.iter().any(|step| gets_card(step, name));
-    let of_forwards = forwards::steps(context, wanted.forwards, is_coming).await?;
+    let of_forwards = forwards::steps(context, &network, is_coming).await?;
     plan.steps.extend(of_forwards);
-    if !prune.is_empty() {
-        let filter: Filter = prune.iter().cloned().map(Term::Label).collect();
-        let labelled = context.value(context.client.vms(&filter).await?);
-        let others = labelled.into_iter().filter(|vm| vm.phase == Phase::Live && !kept.contains(&vm.name));
-        let steps = stream::iter(others).map(|vm| prune_step(context, vm)).buffered(AT_ONCE);
-        plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
-    }
-    rules::plan(context, wanted.rules, &mut plan).await?;
+    rules::plan(context, &network, &mut plan).await?;
+    network.plan_others(context, &mut plan).await?;
     plan.sort();
     plan.steps.sort_by_key(|step| match &step.action {
         Action::AddVersion { .. } => 0,
         Action::Rule { .. } => 1,
         Action::Create { wanted, .. } | Action::Change { wanted, .. } => 2 + coming.turn(&wanted.document),
-        Action::Forward { .. } | Action::Delete { .. } | Action::Unchanged | Action::Cannot { .. } => usize::MAX,
-        _ => 2,
+        Action::ChangeVersion { .. } | Action::Label { .. } => 2,
+        Action::DeleteForward { is_in_the_way: true, .. } => usize::MAX - 1,
+        _ => usize::MAX,
     });
     Ok(plan)
 }
@@ -279,7 +285,12 @@ async fn change(context: &Context, mut wanted: WantedVm, vm: Vm, coming: &Coming
     }
     if trial != VmUpdate::default() {
         match context.client.preview_update(&vm.name, &trial).await {
-            Ok(answer) => notes.extend(answer.freshness.warnings),
+            Ok(answer) => {
+                notes.extend(answer.freshness.warnings);
+                difference.losses = answer.value.losses;
+                // Whoever executes the plan has the user confirm them first.
+                difference.update.confirm_losses = !difference.losses.is_empty();
+            }
             Err(error) => return refused(object, &wanted, difference, error),
         }
     }
@@ -317,19 +328,6 @@ async fn cloud_init(
     let saved = context.client.set_cloud_init(&vm.name, &cloud_init, trial, generation, &key).await?;
     let warnings = context.value(saved).warnings;
     Ok((Some(cloud_init), warnings.iter().map(|warning| wanted.sources.name(warning)).collect()))
-}
-
-async fn prune_step(context: &Context, vm: Vm) -> Result<Step, Failure> {
-    let object = Object::vm(&vm.name);
-    let action = match context.client.preview_delete(&vm.name).await {
-        Ok(_) => Action::Delete { vm: Box::new(vm) },
-        Err(ClientError::Problem(problem)) => {
-            let why = vec![format!("it is not in any file, but cannot be deleted: {}", describe(&problem))];
-            Action::Cannot { fields: Vec::new(), why, exit: problem.exit() }
-        }
-        Err(error) => return Err(error.into()),
-    };
-    Ok(Step { object, action, notes: Vec::new() })
 }
 
 /// Turns a refusal by the cluster into a step that cannot be done. Other errors end the planning.

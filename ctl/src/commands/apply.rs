@@ -42,12 +42,15 @@ pub(crate) struct Args {
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Delete VMs that have the label given with -l but are not in any file
-    #[arg(long, requires = "label")]
+    /// Delete what no file has: other rules and forwards for the targets of the files' own, and VMs with the label given with -l
+    #[arg(long)]
     prune: bool,
     /// Label of the VMs that --prune may delete; if given several times, a VM must have all of them
     #[arg(short, long, value_name = "KEY=VALUE", requires = "prune")]
     label: Vec<Label>,
+    /// For the Ansible module, whose `--yes` does not cover a VM's last rule or backup schedule.
+    #[arg(long, hide = true)]
+    refuse_losses: bool,
     /// Store user-data and network-config even if they fail the checks
     #[arg(long)]
     pub(crate) unchecked: bool,
@@ -79,13 +82,16 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     }
     if let Some(path) = wanted.skipped.iter().find(|path| args.prune && read::looks_like_document(path)) {
         let message = format!("{} was skipped, but it seems to describe objects", path.display());
-        let hint = "name the file with another -f, or move it away: --prune deletes VMs that are in no file";
+        let hint = "name the file with another -f, or move it away: --prune deletes what is in no file";
         return Err(Failure::ended(Exit::Usage, message, hint));
     }
-    let prune = if args.prune { args.label.as_slice() } else { &[] };
-    let plan = survey::survey(context, wanted, prune).await?;
+    let mut plan = survey::survey(context, wanted, args.prune.then_some(args.label.as_slice())).await?;
+    if args.refuse_losses {
+        plan.refuse_losses();
+    }
     let refused = plan.steps.iter().map(|step| match step.action {
         Action::Cannot { exit, .. } => exit,
+        Action::Surplus { .. } => Exit::Partly,
         _ => Exit::Done,
     });
     let refused = wait::together(&refused.collect::<Vec<_>>());

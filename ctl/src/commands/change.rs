@@ -23,7 +23,13 @@ use crate::{
     wait::{self, Goal},
 };
 use std::collections::BTreeMap;
-use waifud_api::{client::IdempotencyKey, exit::Exit, template::TemplateSelector, vm::Vm, vm_change::VmUpdate};
+use waifud_api::{
+    client::IdempotencyKey,
+    exit::Exit,
+    template::TemplateSelector,
+    vm::Vm,
+    vm_change::{Loss, VmUpdate},
+};
 use waifud_model::{
     ids::Generation,
     name::{DiskName, NameError, VmName},
@@ -174,9 +180,8 @@ async fn each(context: &Context, selection: &Selection, update: &VmUpdate, done:
     let is_single = selected.is_single();
     let mut ends = selected.ends;
     for name in &selected.names {
-        match wait::accepted(context.client.update_vm(name, update, None, &IdempotencyKey::random())).await {
-            Ok(answer) => {
-                let vm = context.value(answer);
+        match confirmed(context, name, update).await {
+            Ok(vm) => {
                 context.progress.done(&format!("{} {}", vm.name, done.0), done.1);
                 ends.push(Exit::Done);
             }
@@ -186,6 +191,20 @@ async fn each(context: &Context, selection: &Selection, update: &VmUpdate, done:
         }
     }
     wait::ended(&ends)
+}
+
+/// Sends a change, and asks if the cluster answers that the VM would lose a protection.
+async fn confirmed(context: &Context, name: &VmName, update: &VmUpdate) -> Result<Vm, Failure> {
+    let mut update = update.clone();
+    let mut sent = wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await;
+    if let Some(problem) = sent.as_ref().err().and_then(Failure::problem)
+        && let Some(losses) = problem.errors.iter().find(|error| error.field == Loss::CONFIRMATION)
+    {
+        confirm::agree(context, &format!("Change the labels, although {}?", losses.message)).await?;
+        update.confirm_losses = true;
+        sent = wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await;
+    }
+    Ok(context.value(sent?))
 }
 
 pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), Failure> {

@@ -10,9 +10,8 @@ use crate::{
     output::Select,
     typed::{SizeChange, one_or_more, size, size_change},
 };
-use waifud_api::template::TemplateSelector;
+use waifud_api::{template::TemplateSelector, vm_change::ExpiryChange};
 use waifud_model::{
-    expiry::Life,
     failover::FailoverPolicy,
     firewall::Outside,
     hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
@@ -92,9 +91,9 @@ pub(crate) struct SetArgs {
     /// What it reaches: with internet no private network and no other VM; rules still let it reach VMs
     #[arg(long, value_name = "all|internet|none", group = "what")]
     pub(super) outside: Option<Outside>,
-    /// Delete it after this time from now: 90m, 2h, 7d
+    /// Delete it after this time from now: 90m, 2h, 7d; +2h adds to its expiry
     #[arg(long, value_name = "TIME|never", group = "what")]
-    pub(super) expires: Option<Life>,
+    pub(super) expires: Option<ExpiryChange>,
     /// Firmware type
     #[arg(long, value_enum, group = "what")]
     pub(super) firmware: Option<FirmwareArg>,

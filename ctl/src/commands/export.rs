@@ -1,7 +1,12 @@
 //! `export`: prints VMs, templates, node labels, forwards and rules as files for `apply`.
 
 use super::selection::{VmWord, with_labels};
-use crate::{apply::export, complete, context::Context, exit::Failure};
+use crate::{
+    apply::{expiry, export},
+    complete,
+    context::Context,
+    exit::Failure,
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::{collections::BTreeSet, str::FromStr};
 use waifud_api::{
@@ -110,7 +115,8 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
                 None
             };
             let hidden = has_documents && cloud_init.is_none();
-            let document = export::vm(&vm, cloud_init, templates, level);
+            let mut document = export::vm(&vm, cloud_init, templates, level);
+            document.expires = expiry::life_of(&vm);
             Ok::<_, Failure>((Document::Vm(Box::new(document)), hidden))
         }
     });

@@ -82,7 +82,7 @@ pub(crate) enum RuleCommand {
   waifuctl net rule list
   waifuctl net rule list label.app=db")]
     List(Select),
-    /// Delete rules; a VM that loses its last one is open again
+    /// Delete rules; it asks before a VM loses its last one, and is open again
     #[command(
         override_usage = "waifuctl net rule delete [OPTIONS] <ID>...
        waifuctl net rule delete [OPTIONS] <LABELS> [PORTS]...
@@ -246,7 +246,16 @@ async fn delete(context: &Context, DeleteArgs { words, from, isolate, dry_run }:
         }
     };
     let delete = BTreeSet::from_iter(ids).into_iter().collect();
-    change(context, &NetRulesChange { add: Vec::new(), delete }, dry_run, "deleted").await.map(drop)
+    let request = NetRulesChange { add: Vec::new(), delete };
+    if !dry_run && !context.yes {
+        let opened = context.client.change_net_rules(&request, true, &IdempotencyKey::random()).await?.value.opened;
+        if !opened.is_empty() {
+            let names = Vec::from_iter(opened.iter().map(|name| name.as_str())).join(", ");
+            let question = format!("Delete the last rule of {names}? Every port is then open.");
+            crate::confirm::agree(context, &question).await?;
+        }
+    }
+    change(context, &request, dry_run, "deleted").await.map(drop)
 }
 
 async fn existing(context: &Context, rule: &Rule) -> Result<RuleId, Failure> {

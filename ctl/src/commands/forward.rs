@@ -74,7 +74,7 @@ pub(crate) struct Which {
 pub(crate) struct Add {
     #[command(flatten)]
     which: Which,
-    /// Network or address that may connect; may be given several times [default: all, but not at global addresses]
+    /// Network or address that may connect; may be given several times [default: all, but not at global addresses]. A port that the firewall closes needs it
     #[arg(long, value_name = "NETWORK", value_delimiter = ',', value_parser = network)]
     from: Vec<Ipv4Net>,
     /// Take the place of a forward with the same address and ports

@@ -11,6 +11,7 @@ use std::{
 use tempfile::TempDir;
 use waifud_api::{
     firewall::{NetRule, NetRulesChange},
+    forward::ForwardCreate,
     problem::{Problem, ProblemCode},
 };
 
@@ -22,9 +23,10 @@ pub(crate) struct Kept {
     pub(crate) templates: Vec<Value>,
     pub(crate) nodes: BTreeMap<String, Value>,
     pub(crate) rules: Vec<NetRule>,
+    pub(crate) forwards: Vec<Value>,
     answers: BTreeMap<String, Value>,
     pub(crate) made: u64,
-    /// VMs whose changes are refused; also `rules` and `trial of rules`.
+    /// VMs whose changes are refused; also `rules`, `new rules` and `trial of rules`.
     pub(crate) refused: Vec<&'static str>,
     /// Loses the answer to the next create request.
     pub(crate) lose: bool,
@@ -74,9 +76,11 @@ impl Kept {
                 self.templates.push(json!({ "name": name, "versions": [version] }));
                 version
             }
-            (&Method::GET, ["net", "forwards"]) => json!([]),
-            (&Method::POST, ["net", "forwards"]) => {
-                json!({ "id": "0".repeat(16), "opening": "8080", "addresses": [], "vms": [] })
+            (&Method::GET, ["net", "forwards"]) => json!(self.forwards),
+            (&Method::POST, ["net", "forwards"]) => return self.add_forward(body(), trial),
+            (&Method::DELETE, ["net", "forwards", id]) => {
+                self.forwards.retain(|forward| forward["id"] != *id);
+                return http::Response::builder().status(204).body(Default::default()).unwrap();
             }
             (&Method::GET, ["net", "rules"]) => json!(self.rules),
             (&Method::POST, ["net", "rules"]) => {
@@ -84,6 +88,9 @@ impl Kept {
                     return refuse(ProblemCode::NotAllowed);
                 }
                 let NetRulesChange { add, delete } = serde_json::from_value(body()).unwrap();
+                if self.refused.contains(&"new rules") && !trial && !add.is_empty() {
+                    return refuse(ProblemCode::NotAllowed);
+                }
                 let listed = add.into_iter().map(|spec| {
                     let rule = spec.rule().unwrap();
                     NetRule { id: rule.id(), text: rule.to_string(), rule: rule.into(), vms: 1, sources: None }
@@ -183,6 +190,20 @@ impl Kept {
             self.answers.insert(key, reply.clone());
         }
         ok(reply)
+    }
+
+    fn add_forward(&mut self, mut forward: Value, trial: bool) -> Reply {
+        let request: ForwardCreate = serde_json::from_value(forward.clone()).unwrap();
+        let mut taken = self.forwards.iter().filter_map(|other| other["ports"].as_str()?.parse().ok());
+        if request.ports.is_some_and(|own| taken.any(|other| own.overlaps(other))) {
+            return refuse(ProblemCode::InUse);
+        }
+        let id = format!("{:016}", request.ports.map_or(0, |ports| ports.outer.last));
+        merge(&mut forward, &json!({ "id": id, "opening": request.opening(), "addresses": [], "vms": [] }));
+        if !trial {
+            self.forwards.push(forward.clone());
+        }
+        ok(forward)
     }
 
     fn create(&mut self, name: &str, wanted: &Value) -> Value {

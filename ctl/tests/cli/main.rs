@@ -9,6 +9,7 @@ mod edit;
 mod fake;
 mod firewall;
 mod live;
+mod narrowing;
 mod net;
 mod output;
 mod panel;

@@ -48,6 +48,7 @@ resource "waifud_vm" "db" {
 resource "waifud_forward" "sql" {
   vm    = waifud_vm.db.name
   ports = "5432"
+  from  = ["192.0.2.0/24"]
 }
 resource "waifud_rule" "sql" {
   to    = { app = "db" }
@@ -96,6 +97,8 @@ async fn resources_are_changed_in_place_and_imported() -> Result<()> {
         ("waifud_template.base.name", "\"disk\"", "on_template_change = \"reinit\""),
         ("\"96M\"", "\"96\"", "memory:"),
         ("\"96M\"", "\"1K\"", "memory"),
+        ("[\"192.0.2.0/24\"]", "[]", "from is empty"),
+        ("labels         = { app = \"db\" }", "labels = {}", "confirm_losses = true"),
         ("name = \"base\"", "name = \"other\"", "its name cannot change"),
     ] {
         let before = fs::read_to_string(tofu.path().join("main.tf"))?;
@@ -262,11 +265,11 @@ async fn rules_and_forwards_pass_between_resources() -> Result<()> {
     let cluster = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
     let tofu = Tofu::new(&cluster, &[1])?;
     for (name, ports) in [("a", vec![81, 82, 83]), ("a", vec![82, 83]), ("a", vec![83, 82]), ("b", vec![83, 82])] {
-        let resource = |kind, field| {
+        let resource = |kind, field, more| {
             let port = format!("count = {}\nports = {ports:?}[count.index]", ports.len());
-            format!("resource \"waifud_{kind}\" \"{name}\" {{\n{field} = {{ app = \"web\" }}\n{port}\n}}\n")
+            format!("resource \"waifud_{kind}\" \"{name}\" {{\n{field} = {{ app = \"web\" }}\n{port}\n{more}\n}}\n")
         };
-        tofu.write(&(resource("rule", "to") + &resource("forward", "labels")))?;
+        tofu.write(&(resource("rule", "to", "") + &resource("forward", "labels", "from = [\"192.0.2.0/24\"]")))?;
         tofu.apply("Apply complete")?;
         let client = cluster.client(1);
         assert_eq!([client.forwards(None).await?.value.len(), client.net_rules().await?.value.len()], [ports.len(); 2]);

@@ -67,7 +67,8 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>, format = Ipv4)]
             pub address: Option<Ipv4Addr>,
-            /// The time after which it is deleted, such as `2h`; or `never`. Only used when the VM is created.
+            /// The time from its creation after which it is deleted, such as `2h`; or `never`. For an existing VM, only a value that
+            /// puts its deletion off counts.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub expires: Option<Life>,

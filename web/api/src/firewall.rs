@@ -1,5 +1,6 @@
 //! The firewall between VMs: its rules, and what follows from them.
 
+use crate::forward::source;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -10,7 +11,7 @@ use waifud_model::{
     name::VmName,
 };
 
-/// A rule of the firewall. It has either `isolate` alone, or `to` and `ports`.
+/// A rule of the firewall. It has either `isolate` alone, or `to` and `ports`. A source that is `null` or empty is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetRuleSpec {
@@ -26,12 +27,12 @@ pub struct NetRuleSpec {
     #[schema(value_type = Option<String>)]
     pub ports: Option<Service>,
     /// The VMs with all of these labels may connect.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "source")]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     pub from: Option<Labels>,
     /// The network that may connect, in place of `from`. The default is `0.0.0.0/0`. It overrules neither an isolation nor a
     /// VM's `outside`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "source")]
     #[schema(value_type = Option<String>)]
     pub from_network: Option<Ipv4Net>,
 }
@@ -107,6 +108,10 @@ pub struct NetRulesChanged {
     pub rules: Vec<NetRule>,
     /// Sentences about the VMs that it closes or opens, and about what may be a mistake.
     pub notes: Vec<String>,
+    /// The VMs that lose their last rule, and are then open on every port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub opened: Vec<VmName>,
 }
 
 /// The query of `GET /net/check`.

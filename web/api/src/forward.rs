@@ -1,7 +1,7 @@
 //! Forwards: ports of all hosts, or of a floating address of the LAN, that lead to VMs.
 
 use ipnet::Ipv4Net;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Not};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
@@ -11,7 +11,8 @@ use waifud_model::{
     name::{NodeName, VmName},
 };
 
-/// A forward to add. Its target is one of `vm`, `labels` and `cluster`.
+/// A forward to add. Its target is one of `vm`, `labels` and `cluster`. `ports`, `at` and `from` limit what it opens, so they may
+/// be left out, but are refused if they are `null` or empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardCreate {
@@ -27,18 +28,40 @@ pub struct ForwardCreate {
     #[serde(default, skip_serializing_if = "Not::not")]
     pub cluster: bool,
     /// `443`, `8080:80` for another port in the guest, `53/udp` or `5000-5010`. Without this, all of `at` is the VM's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "ports")]
     #[schema(value_type = Option<String>)]
     pub ports: Option<Ports>,
     /// A free address of the hosts' LAN, which one of them then holds. Without this, the ports are opened on every host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "address")]
     #[schema(value_type = Option<String>, format = Ipv4)]
     pub at: Option<Ipv4Addr>,
     /// The networks that may connect, such as `192.168.1.0/24`. Without this all may, but a host's globally routable
-    /// addresses stay closed.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    /// addresses stay closed. A port that the firewall closes needs it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty", deserialize_with = "networks")]
     #[schema(value_type = Vec<String>)]
     pub from: BTreeSet<Ipv4Net>,
+}
+
+/// Refuses `null` for a field whose absence opens more. It is what a forgotten value or an unset variable becomes.
+fn limit<'de, T: Deserialize<'de>, D: Deserializer<'de>>(d: D, absent: &str) -> Result<T, D::Error> {
+    Option::deserialize(d)?.ok_or_else(|| D::Error::custom(format!("it has no value; to {absent}, leave it out")))
+}
+
+fn ports<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Ports>, D::Error> {
+    limit(d, "forward the whole address").map(Some)
+}
+
+fn address<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Ipv4Addr>, D::Error> {
+    limit(d, "open the ports on every host").map(Some)
+}
+
+pub(crate) fn source<'de, T: Deserialize<'de>, D: Deserializer<'de>>(d: D) -> Result<Option<T>, D::Error> {
+    limit(d, "allow everyone").map(Some)
+}
+
+fn networks<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeSet<Ipv4Net>, D::Error> {
+    let listed = source(d)?.filter(|all: &BTreeSet<Ipv4Net>| !all.is_empty());
+    listed.ok_or_else(|| D::Error::custom("it is empty; to allow everyone, leave it out"))
 }
 
 impl ForwardCreate {

@@ -7,7 +7,7 @@ use crate::{
     vm::Vm,
 };
 use serde::{Deserialize, Deserializer, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt, str::FromStr};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     expiry::Life,
@@ -74,12 +74,79 @@ vm_struct! {
             /// that the request names.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub upgrade_hardware: bool,
-            /// The time from now after which it is deleted, such as `2h`; or `never`.
+            /// The time from now after which it is deleted, such as `2h`; `+2h`, which adds to its expiry; or `never`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
-            pub expires: Option<Life>,
+            pub expires: Option<ExpiryChange>,
+            /// Confirms new labels with which it loses its last firewall rule, an isolation or its last backup schedule. Without
+            /// this, they are refused with an error for this field. A dry run lists these losses.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub confirm_losses: bool,
         }
     }
+}
+
+/// `2h` or `never`; or `+2h`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum ExpiryChange {
+    FromNow(Life),
+    /// Seconds to add to the present expiry.
+    Later(u32),
+}
+
+impl FromStr for ExpiryChange {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let life = |text: &str| text.parse::<Life>().map_err(|why| why.to_string());
+        let Some(more) = text.trim().strip_prefix('+') else { return life(text).map(Self::FromNow) };
+        match life(more.trim())? {
+            Life::Seconds(seconds) => Ok(Self::Later(seconds)),
+            Life::Unlimited => Err("write never without a plus".to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for ExpiryChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::FromNow(life) => life.fmt(f),
+            Self::Later(seconds) => write!(f, "+{}", Life::Seconds(seconds)),
+        }
+    }
+}
+
+impl TryFrom<String> for ExpiryChange {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<ExpiryChange> for String {
+    /// A node of 0.4 takes `+2h` for two hours from now, and would delete the VM early. With the space, it refuses the request.
+    fn from(change: ExpiryChange) -> Self {
+        change.to_string().replace('+', "+ ")
+    }
+}
+
+/// A protection that a VM loses with its labels.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Loss {
+    /// `rules`, `isolation` or `backups`.
+    pub of: String,
+    /// What follows from it, for people.
+    pub text: String,
+}
+
+impl Loss {
+    pub const RULES: &str = "rules";
+    pub const ISOLATION: &str = "isolation";
+    pub const BACKUPS: &str = "backups";
+    /// The field of [`VmUpdate`] that a refusal names.
+    pub const CONFIRMATION: &str = "confirm_losses";
 }
 
 /// Distinguishes `null` from a missing field, which serde alone treats alike.
@@ -94,6 +161,9 @@ pub struct VmUpdatePreview {
     pub vm: Vm,
     /// The changes, field by field.
     pub changes: Vec<Change>,
+    /// What needs `confirm_losses`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<Loss>,
 }
 
 /// The answer to `PATCH /vms/{name}`.

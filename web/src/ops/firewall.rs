@@ -2,7 +2,10 @@
 
 use crate::{app::App, problem::Failure, view::firewall::Seen};
 use std::collections::BTreeSet;
-use waifud_api::firewall::{NetRuleSpec, NetRulesChange, NetRulesChanged};
+use waifud_api::{
+    firewall::{NetRuleSpec, NetRulesChange, NetRulesChanged},
+    vm_change::Loss,
+};
 use waifud_control::{
     error::ControlError,
     propose::{self, Author, Done},
@@ -28,7 +31,7 @@ pub(crate) async fn change(
     dry_run: bool,
 ) -> Result<Done<NetRulesChanged>, Failure> {
     if let Some(earlier) = author.replay(&app.consensus).await? {
-        let value = NetRulesChanged { rules: Vec::new(), notes: Vec::new() };
+        let value = NetRulesChanged { rules: Vec::new(), notes: Vec::new(), opened: Vec::new() };
         return Ok(Done { index: earlier.index, replayed: true, value });
     }
     let field = |why: &str| ControlError::Field { field: "add", why: why.to_owned() };
@@ -52,7 +55,10 @@ pub(crate) async fn change(
         notes.extend(mistakes(app, &changed, &after).await?);
     }
     notes.extend(crate::view::firewall::behind(app, None).await?);
-    let value = NetRulesChanged { rules: changed.iter().map(|rule| with.shown(rule)).collect(), notes };
+    notes.extend(super::closed_forwards::after_change(app, &before.rules, &after.rules).await?);
+    let opened = before.vms.iter().filter(|vm| before.policy.is_closed(vm.ip) && !after.policy.is_closed(vm.ip));
+    let opened = opened.map(|vm| vm.name.clone()).collect();
+    let value = NetRulesChanged { rules: changed.iter().map(|rule| with.shown(rule)).collect(), notes, opened };
     if dry_run {
         return Ok(Done::unchanged(&app.consensus, value));
     }
@@ -161,18 +167,26 @@ pub(crate) async fn losses(
         return Ok(Vec::new());
     }
     let rules = app.consensus.read(|view| view.net_rules()).await?;
-    let closes = |labels| rules.iter().any(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels));
-    let mut found = Vec::new();
-    if closes(&before.labels) && !closes(labels) {
-        found.push(format!("this leaves {name} without its firewall rules, and so open on every port"));
-    }
-    for rule in rules.iter().filter(|rule| rule.guards(&before.labels) && !rule.guards(labels)) {
-        if let Rule::Isolate(key) = rule {
-            found.push(format!("this ends the isolation of {name} by {key}"));
-        }
-    }
+    let mut found = Vec::from_iter(lost_rules(&rules, &name, &before.labels, labels).into_iter().map(|loss| loss.text));
     if joins_lan && rules.iter().any(|rule| rule.guards(labels)) {
         found.push(format!("the firewall rules of {name} do not cover its card in the LAN"));
     }
     Ok(found)
+}
+
+/// What the VM `name` loses of the firewall if its labels change.
+pub(super) fn lost_rules(rules: &[Rule], name: impl std::fmt::Display, before: &Labels, after: &Labels) -> Vec<Loss> {
+    let closes = |labels| rules.iter().any(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels));
+    let mut found = Vec::new();
+    if closes(before) && !closes(after) {
+        let text = format!("this leaves {name} without its firewall rules, and so open on every port");
+        found.push(Loss { of: Loss::RULES.to_owned(), text });
+    }
+    for rule in rules.iter().filter(|rule| rule.guards(before) && !rule.guards(after)) {
+        if let Rule::Isolate(key) = rule {
+            let text = format!("this ends the isolation of {name} by {key}");
+            found.push(Loss { of: Loss::ISOLATION.to_owned(), text });
+        }
+    }
+    found
 }

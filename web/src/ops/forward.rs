@@ -1,7 +1,7 @@
 //! Adds and deletes forwards. The state cannot know what hosts listen on, or who else is in their LAN, so the live hosts are
 //! asked first.
 
-use super::vm_change::find;
+use super::{closed_forwards, vm_change::find};
 use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of, view};
 use futures::future::join_all;
 use std::{
@@ -45,6 +45,7 @@ pub(crate) async fn add(
         Some(earlier) => (Done { index: earlier.index, replayed: true, value: () }, Vec::new()),
         None => {
             let mut warnings = check(app, caller, &forward, replace, None).await?;
+            closed_forwards::refuse(app, &forward, None).await?;
             warnings.extend(replaced_by(app, &forward).await?);
             let command = ForwardCommand::Add { forward: forward.clone(), replace };
             (if dry_run { Done::unchanged(&app.consensus, ()) } else { commit(app, author, command).await? }, warnings)
@@ -91,7 +92,9 @@ pub(super) async fn check_for_new(app: &App, caller: &Caller, create: &CreateVm)
     let mut warnings = Vec::new();
     for ports in &create.forwards {
         let vm = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
-        warnings.extend(check(app, caller, &Forward::to_vm(vm.id, *ports), false, Some(vm)).await?);
+        let forward = Forward::to_vm(vm.id, *ports);
+        warnings.extend(check(app, caller, &forward, false, Some(vm.clone())).await?);
+        closed_forwards::refuse(app, &forward, Some(vm)).await?;
     }
     Ok(warnings)
 }

@@ -4,7 +4,7 @@
 //! A dry run asks the rule that decides about the command, and checks nothing itself. The outcome can only differ if
 //! other requests change something in between.
 
-use super::{hardware, platform, vm_create::image_of, windows};
+use super::{hardware, label_losses, platform, vm_create::image_of, windows};
 use crate::{
     app::App,
     caller::Caller,
@@ -19,7 +19,7 @@ use waifud_api::{
     problem::ProblemCode,
     template::TemplateSelector,
     vm as wire,
-    vm_change::{GRACE_MAX_S, VmUpdate, VmUpdatePreview},
+    vm_change::{ExpiryChange, GRACE_MAX_S, VmUpdate, VmUpdatePreview},
 };
 use waifud_control::{
     error::{ControlError, Missing, Names},
@@ -209,26 +209,34 @@ pub(crate) async fn update(
     update: VmUpdate,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
-    let upgrades = update.upgrade_hardware;
+    let (upgrades, expires) = (update.upgrade_hardware, update.expires);
     let mut change = Box::new(resolved(app, &author.scope, update).await?);
+    // A sum must not overwrite an extension that this node has not seen.
+    let adds = matches!(expires, Some(ExpiryChange::Later(_)));
+    if adds {
+        app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
+    }
     let committed = match find(app, &author.scope, name).await? {
         Ok((vm, _)) => {
             complete(app, &author.scope, &mut change, &vm, upgrades).await?;
-            author.propose(&app.consensus, Command::ChangeVm { vm: vm.id, change, expect: expect.0 }).await?
+            change.expiry = super::vm_expiry::changed(app, &vm, expires)?;
+            let expect = expect.0.or(adds.then_some(vm.generation));
+            author.propose(&app.consensus, Command::ChangeVm { vm: vm.id, change, expect }).await?
         }
         Err(missing) => author.replay_or(&app.consensus, ControlError::Missing(missing)).await?,
     };
     shown(app, &author.scope, propose::expect(committed, vm_of)?).await
 }
 
-/// Warnings about what an update takes from a VM: its rules, its isolation, its expiry, or its disks for good.
+/// Warnings about what an update takes from a VM: its rules, its isolation, its backups, its expiry, or its disks for good.
 pub(crate) async fn losses(app: &App, scope: &Scope, name: VmRef, update: &VmUpdate) -> Result<Vec<String>, Failure> {
     // The update itself reports a missing VM, and wrong labels.
     let Ok((vm, node)) = find(app, scope, name).await? else { return Ok(Vec::new()) };
     let Ok(labels) = update.labels.applied(&vm.spec.labels) else { return Ok(Vec::new()) };
     let is_in_lan = update.bridges.as_ref().is_some_and(|bridges| !bridges.is_empty());
     let mut found = super::firewall::losses(app, &vm.name, &vm.spec, &labels, is_in_lan).await?;
-    if let Some(Life::Seconds(_)) = update.expires {
+    found.extend(label_losses::of_backups(app, &vm, &labels).await?.map(|loss| loss.text));
+    if let Some(ExpiryChange::FromNow(Life::Seconds(_))) = update.expires {
         found.extend(why_final(app, &view::vm(&vm, node, &app.observed())).await?);
     }
     if update.protected == Some(true) && vm.expiry.is_some() {
@@ -286,10 +294,13 @@ pub(crate) async fn preview_update(
     expect: IfMatch,
 ) -> Result<VmUpdatePreview, Failure> {
     let scope = &caller.scope;
-    let upgrades = update.upgrade_hardware;
+    let (upgrades, expires) = (update.upgrade_hardware, update.expires);
     let mut change = resolved(app, scope, update).await?;
     let (vm, node) = find(app, scope, name).await?.map_err(ControlError::Missing)?;
     complete(app, scope, &mut change, &vm, upgrades).await?;
+    change.expiry = super::vm_expiry::changed(app, &vm, expires)?;
+    let labels = change.labels.applied(&vm.spec.labels).unwrap_or_else(|_| vm.spec.labels.clone());
+    let losses = label_losses::all(app, &vm, &labels).await?;
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();
     let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));
@@ -305,10 +316,11 @@ pub(crate) async fn preview_update(
     within_life(app, caller, vm.clone()).await?;
     within_limits(app, caller, id, Some(before), vm.spec.clone()).await?;
     let changes = changes.into_iter().map(Into::into).collect();
-    Ok(VmUpdatePreview { vm: limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await?, changes })
+    let vm = limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await?;
+    Ok(VmUpdatePreview { vm, changes, losses })
 }
 
-/// The update with its templates resolved to versions.
+/// The update with its templates resolved to versions, and without its expiry, which may depend on the VM.
 async fn resolved(app: &App, scope: &Scope, update: VmUpdate) -> Result<VmChange, Failure> {
     let resolve = async |given: Option<Option<TemplateSelector>>| {
         let Some(Some(selector)) = given else { return Ok(if given.is_some() { Patch::Clear } else { Patch::Keep }) };
@@ -330,7 +342,7 @@ async fn resolved(app: &App, scope: &Scope, update: VmUpdate) -> Result<VmChange
             drivers_cd,
             bridges: update.bridges,
             split_socket: false,
-            expiry: update.expires.map(|life| expiry(app, life)).into(),
+            expiry: Patch::Keep,
         } copied all from update
     })
 }

@@ -5,7 +5,7 @@ use crate::{
     app::App,
     auth::roles::{Admin, Viewer},
     caller::Caller,
-    ops::{backup, owner::OwnerRequest, retention, sso},
+    ops::{backup, closed_forwards, owner::OwnerRequest, retention, sso},
     problem::Failure,
     request::{
         extract::{Pair, Path},
@@ -151,6 +151,7 @@ async fn examine(app: &App, caller: &Caller, record: &Node) -> Result<Vec<Findin
     findings.retain(|finding| may_see(caller, finding));
     findings.extend(refresh::findings(app).await);
     findings.extend(of_backups.into_iter().chain(of_retention).chain(of_placement));
+    findings.extend(closed_forwards::findings(app, &caller.scope).await?);
     let (acknowledged, observed) = (acknowledged(app).await, app.observed());
     let mut silent = app.consensus.read(|view| view.nodes()).await?;
     silent.retain(|node| node.id != app.node && observed.alive(node.id).is_none());

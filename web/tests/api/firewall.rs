@@ -65,7 +65,7 @@ async fn check_names_what_decides_and_hides_other_scopes() {
     let cluster = cluster().await;
     let node = &cluster.nodes[0];
     notes(node, rules()).await;
-    node.post("/api/v1/net/forwards", r#"{"vm":"db","ports":"8000:5432"}"#).await;
+    node.post("/api/v1/net/forwards", r#"{"vm":"db","ports":"8000:5432","from":["0.0.0.0/0"]}"#).await;
     let path = |line: &str| format!("/api/v1/net/check?from={}", line.replacen(' ', "&to=", 1).replace(' ', "&port="));
     let mut said = String::new();
     for line in [

@@ -30,6 +30,7 @@ mod pages;
 mod panel;
 mod placement;
 mod problems;
+mod protections;
 mod scope;
 mod session;
 mod slow;

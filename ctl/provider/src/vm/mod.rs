@@ -240,8 +240,18 @@ async fn changed_fields(job: &Job, prior: &Object, config: &Object) -> Result<BT
     let change = job.check(document, Some(vm.clone())).await?;
     change.notes().for_each(|note| job.warn(note));
     change.refusal().map_or(Ok(()), |refusal| refuse(job, refusal))?;
+    refuse_losses(&change, config)?;
     changed.extend(change.fields().map(str::to_owned));
     Ok(changed)
+}
+
+/// A warning would not stop an apply that nobody watches.
+fn refuse_losses(change: &managed::Change, config: &Object) -> Result<()> {
+    let losses = Vec::from_iter(change.losses()).join("; ");
+    if losses.is_empty() || config["confirm_losses"] == true {
+        return Ok(());
+    }
+    Err(Error::usage(format!("labels: {losses}\nTo accept that, add confirm_losses = true for this apply.")))
 }
 
 /// A conflict is with the VM itself, such as a disk that would shrink, so no other resource resolves it.
@@ -312,7 +322,9 @@ async fn change(job: &Job, prior: &Object, planned: &Object, config: &Object) ->
     document.name = vm.name.clone();
     let template = values::needs_reinit(&vm, &config)
         .then(|| std::mem::replace(&mut document.template, TemplateName::none().into()));
-    job.make(job.check(document, Some(vm.clone())).await?, &mut None).await?;
+    let change = job.check(document, Some(vm.clone())).await?;
+    refuse_losses(&change, &config)?;
+    job.make(change, &mut None).await?;
     // It comes last, so that the new guest starts with the new user-data.
     if let Some(template) = template {
         job.client().reinit_vm(&vm.name, Some(&template), false).await?;

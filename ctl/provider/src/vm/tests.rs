@@ -112,6 +112,14 @@ fn maximum_follows_the_memory_unless_it_is_given() {
 }
 
 #[test]
+fn longer_life_is_a_change_with_a_new_time() {
+    let mut vm = web();
+    vm.expires_at = Some(vm.created_at.0.plus(std::time::Duration::from_hours(1)).into());
+    assert_eq!(["1h", "1m", "30d", "never"].map(|life| has(&vm, "expires", &json!(life))), [true, true, false, false]);
+    assert_eq!(plan(json!({ "expires": "30d" }), &["expires"]), json!({ "expires": "30d", "expires_at": unknown() }));
+}
+
+#[test]
 fn unknown_values_stay_in_the_plan() {
     let values = json!({ "labels": { "a": "b", "c": unknown() } });
     assert_eq!(plan(values.clone(), &[]), values);

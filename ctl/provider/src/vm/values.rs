@@ -21,18 +21,20 @@ use waifud_api::{
 use waifud_model::{cloud_init::instance_id, ids::VmId, name::TemplateName, vm::Desired};
 
 /// The provider's own attributes, which only say how to make a change.
-const OPTIONS: [&str; 3] = ["wait_for", "reboot_if_needed", "on_template_change"];
+const OPTIONS: [&str; 4] = ["wait_for", "reboot_if_needed", "on_template_change", "confirm_losses"];
 /// The fields for which an empty text means none. In a document, that is `null`.
 const CLEARED: [&str; 4] = ["cd", "drivers_cd", "memory_max", "replica_every"];
 /// The fields that apply only at the creation of the VM or of its replica. The state has their present values.
 const PLACES: [&str; 3] = ["node", "address", "replica_node"];
 /// A change of the first field lets the cluster change the second one.
-const FOLLOWERS: [(&str, &str); 5] = [
+const FOLLOWERS: [(&str, &str); 7] = [
     ("memory", "memory_max"),
     ("cpu_model", "cpu_features"),
     ("disks", "disk_pools"),
     ("pool", "disk_pools"),
     ("replica_every", "replica_node"),
+    ("expires", "expires_at"),
+    ("protected", "expires_at"),
 ];
 
 /// The attributes that are fields of a document.
@@ -60,6 +62,11 @@ pub(super) fn attributes() -> Vec<Attribute> {
         Attribute::field(OPTIONS[0], STRING, wait_for),
         Attribute::field(OPTIONS[1], BOOL, "Whether to reboot it after a change that the running guest cannot take."),
         Attribute::field(OPTIONS[2], STRING, on_template_change),
+        Attribute::field(
+            OPTIONS[3],
+            BOOL,
+            "Whether new `labels` may take its last firewall rule, an isolation or its last backup schedule.",
+        ),
         Attribute::result("id", STRING, "The identity of its guest, which a restore keeps."),
         Attribute::result("vm_id", STRING, "Its id in the API, which a restore changes."),
         Attribute::result("ip", STRING, "Its address in the cluster's network."),

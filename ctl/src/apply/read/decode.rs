@@ -65,6 +65,7 @@ pub(super) fn document(
         "vm" => {
             clear_nulls(&mut tree);
             settings_as_text(&mut tree);
+            reader.refuse_added_time(&mut tree);
             reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree))
         }
         "template" => {
@@ -161,6 +162,16 @@ impl Reader<'_> {
         let text = value.as_str().map(str::to_owned).or(written)?;
         *value = Value::Null;
         text.parse().map_err(|why| self.fault(line, format!("{field}: {why}"))).ok()
+    }
+
+    /// Each run would add it again.
+    fn refuse_added_time(&mut self, tree: &mut Tree) {
+        let path = ["expires".to_owned()];
+        if tree.value["expires"].as_str().is_some_and(|life| life.trim_start().starts_with('+')) {
+            let why = "expires: a file cannot add time; write the whole time from the VM's creation, without the plus";
+            self.fault(tree.line(&path).unwrap_or(self.line), why);
+            tree.remove(&path);
+        }
     }
 
     /// Refuses sizes that are small numbers without a unit, as the command line does.
@@ -291,13 +302,6 @@ impl Reader<'_> {
     }
 
     fn rule(&mut self, tree: &mut Tree) -> Option<Described> {
-        // A forgotten value must not open the port to everyone.
-        for field in ["from", "from_network"] {
-            if tree.value.get(field).is_some_and(Value::is_null) {
-                let line = tree.line(&[field.to_owned()]).unwrap_or(self.line);
-                self.fault(line, format!("{field}: it has no value; to allow everyone, leave it out"));
-            }
-        }
         rule_as_text(tree);
         let document: NetRuleSpec = self.typed(tree).filter(|_| self.faults.is_empty())?;
         document.rule().map(Described::Rule).map_err(|why| self.fault(self.line, why)).ok()

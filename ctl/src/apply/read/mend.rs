@@ -60,10 +60,8 @@ pub(super) fn clear_nulls(tree: &mut Tree) {
 pub(super) fn forward_as_text(tree: &mut Tree) {
     ports_as_text(tree);
     let Some(from) = tree.value.get_mut("from") else { return };
-    match from {
-        Value::Null => *from = json!([]),
-        Value::String(list) => *from = list.split(',').collect(),
-        _ => {}
+    if let Value::String(list) = from {
+        *from = list.split(',').collect();
     }
     for item in from.as_array_mut().into_iter().flatten() {
         if let Some(Ok(network)) = item.as_str().map(network) {

@@ -42,7 +42,7 @@ async fn hourly_backups_are_restored_with_and_without_the_cluster() -> Result<()
         let name = &backup.target;
         ctl(&cluster, &format!("backup restore db@{} --as from-{name} -N n3", backup.short_id()))?;
         check_content(&cluster, &targets, 3, &format!("from-{name}")).await?;
-        ctl(&cluster, &format!("label from-{name} env-"))?;
+        ctl(&cluster, &format!("label from-{name} env- --yes"))?;
     }
     assert!(ctl(&cluster, "backup ls db:/etc --disk data")?.contains("fstab"));
     assert_eq!(ctl(&cluster, "backup get db@latest:/etc/fstab --disk data")?, "/dev/vdb /srv ext4\n");

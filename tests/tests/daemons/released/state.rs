@@ -65,6 +65,9 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
         let [exported, released] = [String::from_utf8(exported.stdout)?, text(&release, "state/export.yaml")?];
         let added = if released.contains("cpu_model") { "" } else { "cpu_model: host\n" };
         let placeholder = format!("template: no-template@{}\n", "0".repeat(64));
+        // Exports before 0.5 lack the expiry.
+        let is_known = |line: &&str| !line.starts_with("expires: ") || released.contains(*line);
+        let exported: String = exported.split_inclusive('\n').filter(is_known).collect();
         assert_eq!(exported.replace(added, ""), released.replace(&placeholder, ""));
         api::compare(&cluster, &release)?;
         let level = cluster.status(1).await?.feature_level;

@@ -56,7 +56,7 @@ async fn speed_with_many_rules() -> Result<()> {
         print_measurement(&format!("{:.0} MiB/s with 200 rules: {:.2} of none", f64::from(MIB) / with, without / with));
         for (app, is_open) in [("open", true), ("0", false)] {
             let began = Instant::now();
-            run(&cluster, &format!("label web app={app}"))?;
+            run(&cluster, &format!("label web app={app} --yes"))?;
             promptly("the label's effect", SOON, || (fetches(client, &guest.ip) == is_open).then_some(()))?;
             print_measurement(&format!("a label has its effect after {:.2?}", began.elapsed()));
         }

@@ -37,7 +37,7 @@ const AT = {
 const FROM = {
   name: "from",
   label: "From",
-  hint: "Optional. The networks or addresses that may connect, separated by commas. A host's public address is opened only with these.",
+  hint: "Optional. The networks or addresses that may connect, separated by commas. A host's public address, and a port that the firewall closes, are opened only with these.",
 };
 
 /** @param {Api.Forward} forward @returns {Cell} */
@@ -73,7 +73,7 @@ function askForVm(vm) {
   const options = store.vms.filter(hasClusterCard).map(({ id, name }) => ({ value: id, label: name }));
   /** @type {Field[]} */
   const choice = vm ? [] : [{ name: "vm", kind: "select", label: "VM", options }];
-  const at = { ...AT, hint: `${AT.hint} With one and no ports, the VM gets the whole address.` };
+  const at = { ...AT, hint: `${AT.hint} With one and the ports “all”, the VM gets the whole address.` };
   askToAdd(`Forward to ${vm?.name ?? "a VM"}`, [...choice, PORTS, at], (values) =>
     forwardRequest({ vm: vm?.id ?? String(values.vm) }, values),
   );

@@ -72,6 +72,7 @@ declare namespace Api {
   type LoginOutcome = { "token"?: string };
   type LoginPoll = { "code": string; "secret": string };
   type LoginRequest = { "client": string };
+  type Loss = { "of": string; "text": string };
   type MailSettings = { "from": string; "server": string; "to": string };
   type Member = { "alive": boolean; "applied"?: number; "name": string; "role": NodeRole; "since"?: Time; "version"?: string };
   type MeshEnd = { "endpoint": string; "key": string };
@@ -85,7 +86,7 @@ declare namespace Api {
   type NetRule = { "id": string; "rule": NetRuleSpec; "sources"?: number; "text": string; "vms": number };
   type NetRuleSpec = { "from"?: Record<string, string>; "from_network"?: string; "isolate"?: string; "ports"?: string; "to"?: Record<string, string> };
   type NetRulesChange = { "add"?: NetRuleSpec[]; "delete"?: string[] };
-  type NetRulesChanged = { "notes": string[]; "rules": NetRule[] };
+  type NetRulesChanged = { "notes": string[]; "opened"?: string[]; "rules": NetRule[] };
   type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_features"?: string; "cpu_model"?: string; "devices"?: Device[]; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "overcommit"?: Overcommit; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number; "vms_staying"?: number; "witness"?: boolean };
   type NodeEvidence = { "node": string; "reason": string };
   type NodeFind = { "address": string };
@@ -168,9 +169,9 @@ declare namespace Api {
   type VmSetting = { "choices": string[]; "default": unknown; "help": string; "name": string; "since": number; "waits": boolean };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
   type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "deletion_is_final"?: boolean; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "protection"?: Protection; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
-  type VmUpdate = { "autostart"?: boolean; "backup_without"?: string; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cluster_card"?: boolean; "cpu_features"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "devices"?: string; "disk"?: number; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: string; "expires"?: string; "failover"?: string; "firmware"?: Firmware; "generation_id"?: boolean; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "max_loss"?: string; "memory"?: number; "memory_max"?: number; "multiqueue"?: boolean; "nested"?: boolean; "net_rate"?: string; "node_labels"?: string; "os"?: string; "outside"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "secure_boot"?: boolean; "spread"?: string; "start_after"?: string; "time_zone"?: string; "tpm"?: boolean; "upgrade_hardware"?: boolean; "video_memory"?: string; "vlans"?: string };
+  type VmUpdate = { "autostart"?: boolean; "backup_without"?: string; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cluster_card"?: boolean; "confirm_losses"?: boolean; "cpu_features"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "devices"?: string; "disk"?: number; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: string; "expires"?: string; "failover"?: string; "firmware"?: Firmware; "generation_id"?: boolean; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "max_loss"?: string; "memory"?: number; "memory_max"?: number; "multiqueue"?: boolean; "nested"?: boolean; "net_rate"?: string; "node_labels"?: string; "os"?: string; "outside"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "secure_boot"?: boolean; "spread"?: string; "start_after"?: string; "time_zone"?: string; "tpm"?: boolean; "upgrade_hardware"?: boolean; "video_memory"?: string; "vlans"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
-  type VmUpdatePreview = { "changes": Change[]; "vm": Vm };
+  type VmUpdatePreview = { "changes": Change[]; "losses"?: Loss[]; "vm": Vm };
   type Waiting = ("cpus" | "memory" | "disks" | "hardware" | "cd" | "network" | "cloud_init");
   type WaitingLogin = { "address"?: string; "asked_at": Time; "client": string; "code": string };
 }

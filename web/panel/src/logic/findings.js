@@ -64,9 +64,9 @@ function ofChecks(reports) {
   const groups = new Map();
   for (const { node, findings } of reports) {
     // The cluster's advice already covers the quorum, and `backupFindings` the coverage, except a missing backup of the
-    // cluster's state.
+    // cluster's state and a missing target.
     const own = findings.filter(
-      (f) => f.check !== "quorum" && (f.topic !== "backup coverage" || f.remedy?.includes("--cluster")),
+      (f) => f.check !== "quorum" && (f.topic !== "backup coverage" || /--cluster|target add/.test(f.remedy ?? "")),
     );
     for (const check of own.filter((f) => ["warning", "wrong"].includes(f.verdict) && !f.acknowledged)) {
       const key = `${check.check} ${check.seen}`;

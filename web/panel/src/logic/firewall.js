@@ -1,6 +1,6 @@
 // The firewall: the rules that a form stands for, and who reaches a VM as text.
 import { count } from "./format.js";
-import { networkOf } from "./forwards.js";
+import { networkOf, sourcesOf } from "./forwards.js";
 import { parseLabels, words } from "./labels.js";
 
 /** Longer lists of VMs or rules are cut off. */
@@ -12,7 +12,7 @@ const LIST_MAX = 8;
  */
 export function allowRules({ to, ports, from }) {
   if (!words(ports).length) throw new Error("give a port, or all");
-  const parts = words(from.replace(/\s*=\s*/g, "="));
+  const parts = sourcesOf(from.replace(/\s*=\s*/g, "="));
   const labels = parts.filter((part) => part.includes("="));
   const networks = parts.filter((part) => !part.includes("="));
   const wrong = networks.find((part) => !/^[\d./]+$/.test(part));

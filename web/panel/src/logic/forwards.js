@@ -7,16 +7,23 @@ const HTTPS_PORTS = [443, 8443, 9443];
 /** An address alone is a network of one. @param {string} text */
 export const networkOf = (text) => (text.includes("/") ? text : `${text}/32`);
 
+/** The items of a field From. Commas alone must not stand for everyone. @param {string} text */
+export function sourcesOf(text) {
+  if (text.trim() && !words(text).length) throw new Error("From names nobody; to allow everyone, leave it blank");
+  return words(text);
+}
+
 /**
  * @param {Pick<Api.ForwardCreate, "vm" | "cluster">} target empty for the form's labels
  * @param {Record<string, string>} values @returns {Api.ForwardCreate}
  */
 export function forwardRequest(target, { labels, ports, at, from = "" }) {
-  const networks = words(from).map(networkOf);
+  if (target.vm && !ports) throw new Error("give ports, or all for the whole floating address");
+  const networks = sourcesOf(from).map(networkOf);
   return {
     ...target,
     labels: labels === undefined ? undefined : parseLabels(labels),
-    ports: ports || undefined,
+    ports: ports === "all" ? undefined : ports || undefined,
     at: at || undefined,
     from: networks.length ? networks : undefined,
   };

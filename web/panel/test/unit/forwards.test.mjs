@@ -30,7 +30,7 @@ test("a link uses an address at which the forward is open", () => {
 
 test("a request omits empty fields, and completes single addresses", () => {
   const request = (...args) => JSON.parse(JSON.stringify(forwardRequest(...args)));
-  assert.deepEqual(request({ vm: "web" }, { ports: "", at, from: "" }), { vm: "web", at });
+  assert.deepEqual(request({ vm: "web" }, { ports: "all", at, from: "" }), { vm: "web", at });
   assert.deepEqual(request({}, { labels: "app=shop", ports: "443", from: "192.0.2.9, 10.0.0.0/8" }), {
     labels: { app: "shop" },
     ports: "443",
@@ -54,4 +54,10 @@ test("a reserved address is not among a VM's addresses", () => {
   const vm = { ip: "10.77.0.10", status: { lan_addresses: [at] } };
   assert.deepEqual(addressesOf(vm), [vm.ip, at]);
   assert.deepEqual(addressesOf({ ...vm, cluster_card: false }), [at]);
+});
+
+test("a blank or empty field does not open everything", () => {
+  assert.throws(() => forwardRequest({ vm: "db" }, { ports: "", at }), /give ports/);
+  assert.throws(() => forwardRequest({ vm: "db" }, { ports: "22", from: " , " }), /names nobody/);
+  assert.equal(forwardRequest({ vm: "db" }, { ports: "all", at }).ports, undefined);
 });

@@ -10,12 +10,12 @@ use waifud_api::{
 use waifud_model::{
     backup::{Coverage, Damage, Target},
     scope::Scope,
+    vm::Phase,
 };
 
 /// More names than this are only counted.
 const NAMED: usize = 8;
 
-/// Nothing if the cluster has no target: backups may be made in another way.
 pub(crate) async fn collect(app: &App, scope: &Scope) -> Vec<Finding> {
     let found =
         examine(app, scope).await.unwrap_or_else(|failure| vec![Finding::unknown(Check::Other, failure.to_string())]);
@@ -27,8 +27,11 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     let (targets, is_witness) =
         app.consensus.read(move |view| Ok((view.backup_targets()?, view.is_witness(me)?))).await?;
     let mut found = Vec::new();
-    if targets.is_empty() || is_witness || !scope.is_whole() {
+    if is_witness || !scope.is_whole() {
         return Ok(found);
+    }
+    if targets.is_empty() {
+        return without_target(app).await;
     }
     if app.backups.is_drill() {
         let remedy =
@@ -87,6 +90,19 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         found.extend(of_data(app, scope).await?);
     }
     Ok(found)
+}
+
+/// A VM that expires is not meant to be kept.
+async fn without_target(app: &App) -> Result<Vec<Finding>, Failure> {
+    let me = app.node;
+    let mut vms = app.consensus.read(move |view| view.vms_on(me)).await?;
+    vms.retain(|vm| vm.phase == Phase::Live && vm.expiry.is_none());
+    let found = listed(vms.iter().map(|vm| vm.name.to_string())).map(|names| {
+        let means = "it cannot be restored after a loss, and the cluster has no backup target";
+        warning(format!("no backup: {names}"), means, "waifuctl backup target add NAME LOCATION")
+            .about("backup coverage")
+    });
+    Ok(Vec::from_iter(found))
 }
 
 fn warning(seen: String, means: &str, remedy: impl Into<String>) -> Finding {

@@ -425,7 +425,7 @@ impl User {
 
     fn change_label(&mut self, id: VmId) -> Result<()> {
         let label = self.any(&[Some("prod"), Some("prod"), None])?;
-        self.patch(id, &json!({ "labels": { "env": label } })).map(drop)
+        self.patch(id, &json!({ "labels": { "env": label }, "confirm_losses": true })).map(drop)
     }
 
     /// Few ports, so that they are often taken, or were those of a deleted VM.

@@ -1,6 +1,7 @@
 // The dialogs that resize a VM, and edit its settings and its expiry. They send only the fields that the user has changed.
 
 import { canFailOver } from "../../actions/failover.js";
+import { unlessLosing } from "../../actions/label-losses.js";
 import { changeVm, power } from "../../actions/vms.js";
 import { read } from "../../api/client.js";
 import { EXPIRES, expiryText } from "../../logic/expiry.js";
@@ -55,8 +56,14 @@ function askToEdit(vm, { fields, ...dialog }, parsers) {
     const patch = Object.fromEntries(
       edited.map(({ name }) => [name, parsers[name] ? parsers[name](values[name]) : values[name]]),
     );
-    const changed = await changeVm(vm, patch);
-    if (values.when === "now") enqueue(`Apply changes to ${vm.name}`, () => rebootIfNeeded(changed));
+    await unlessLosing(
+      [vm],
+      () => patch,
+      async (confirmation) => {
+        const changed = await changeVm(vm, { ...patch, ...confirmation(vm) });
+        if (values.when === "now") enqueue(`Apply changes to ${vm.name}`, () => rebootIfNeeded(changed));
+      },
+    );
   }
   const all = vm.desired === "running" ? [...fields, WHEN] : fields;
   ask({ ...dialog, fields: all, run });
@@ -130,7 +137,8 @@ export function askForSettings(vm) {
 
 /** @param {Vm} vm */
 export function askForExpiry(vm) {
-  const hint = "The VM is deleted after this time, counted from now: 90m, 2h, 7d, or never.";
+  const plus = vm.expires_at ? " +2h adds to the time that is left." : "";
+  const hint = `The VM is deleted after this time, counted from now: 90m, 2h, 7d, or never.${plus}`;
   ask({
     title: `Expiry of ${vm.name}`,
     text: expiryText(vm, store.now),

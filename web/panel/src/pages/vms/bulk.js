@@ -1,4 +1,5 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
+import { unlessLosing } from "../../actions/label-losses.js";
 import { changeVm, confirmed, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
 import { read, send } from "../../api/client.js";
 import { count } from "../../logic/format.js";
@@ -33,14 +34,18 @@ function askForLabels(vms) {
     submit: "Change labels",
     run({ add, remove }) {
       const after = relabelling(add, remove);
-      forEach(vms, "Label", async ({ id }) => {
-        /** @type {Vm} */
-        const vm = await read(`/vms/${id}`);
-        const labels = labelPatch(vm.labels, after(vm.labels));
-        if (Object.keys(labels).length) await changeVm(vm, { labels });
-        const all = labelsText(after(vm.labels), ", ");
-        return `Labels ${Object.keys(labels).length ? "changed" : "unchanged"}. It has ${all.length > 200 ? count(Object.keys(after(vm.labels)).length, "label") : all || "none"}.`;
-      });
+      /** @param {Vm} vm */
+      const patchOf = (vm) => ({ labels: labelPatch(vm.labels, after(vm.labels)) });
+      return unlessLosing(vms, patchOf, (confirmation) =>
+        forEach(vms, "Label", async ({ id }) => {
+          /** @type {Vm} */
+          const vm = await read(`/vms/${id}`);
+          const labels = labelPatch(vm.labels, after(vm.labels));
+          if (Object.keys(labels).length) await changeVm(vm, { labels, ...confirmation(vm) });
+          const all = labelsText(after(vm.labels), ", ");
+          return `Labels ${Object.keys(labels).length ? "changed" : "unchanged"}. It has ${all.length > 200 ? count(Object.keys(after(vm.labels)).length, "label") : all || "none"}.`;
+        }),
+      );
     },
   });
 }

@@ -46,7 +46,7 @@ export const firewallSteps = {
     await sees(page, "Yes: wiki can reach shop-db-2");
   },
 
-  async "a VM shows who reaches it, and warns when it loses its rules"(page, cluster) {
+  async "a VM shows who reaches it, and asks before it loses its rules"(page, cluster) {
     await visit(page, "/vms/wiki", "No rule concerns this VM");
     await visit(page, "/vms/shop-db-2", "23 VMs cannot reach it.");
     await link(page.getByRole("table", { name: "Who can reach this VM" }), "shop-web-1").waitFor();
@@ -54,8 +54,13 @@ export const firewallSteps = {
     const json = cluster.answers["/vms"].find(({ name }) => name === "shop-db-2");
     const headers = { "waifu-warning": "shop-db-2 is no longer closed by a rule" };
     await page.route(`**/vms/${json.id}`, (route) => route.fulfill({ json, headers }));
+    const losses = [{ of: "rules", text: "this leaves shop-db-2 without its firewall rules" }];
+    cluster.answers[`PATCH /vms/${json.id}`] = { vm: json, changes: [], losses };
     await button(page, "Edit settings…").click();
     await submit(page, "Save", { Labels: "" });
+    await sees(dialog(page), "without its firewall rules");
+    const [request] = await Promise.all([page.waitForRequest(`**/vms/${json.id}`), submit(page, "Change the labels")]);
+    assert.equal(request.postDataJSON().confirm_losses, true);
     await sees(page, "no longer closed by a rule");
     await page.unroute(`**/vms/${json.id}`);
     await button(page, "Clear finished").click();

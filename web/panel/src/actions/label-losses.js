@@ -1,0 +1,32 @@
+// Asks before new labels take a VM's last firewall rule, an isolation or its last backup schedule.
+import { send } from "../api/client.js";
+import { sentence } from "../logic/format.js";
+import { ask } from "../ui/dialog.js";
+
+/** @typedef {{labels?: Record<string, string | null>}} Patch */
+
+/** If the dry run fails, the change itself reports why. @param {Vm} vm @param {Patch} patch @returns {Promise<Api.Loss[]>} */
+async function lossesOf(vm, patch) {
+  if (!Object.keys(patch.labels ?? {}).some((key) => Object.hasOwn(vm.labels, key))) return [];
+  const preview = await send("PATCH", `/vms/${vm.id}?dry_run=true`, patch).catch(() => undefined);
+  return preview?.losses ?? [];
+}
+
+/**
+ * @param {readonly Vm[]} vms @param {(vm: Vm) => Patch} patchOf
+ * @param {(confirmation: (vm: Vm) => object) => unknown} change adds `confirmation` to each patch
+ */
+export async function unlessLosing(vms, patchOf, change) {
+  const losses = await Promise.all(vms.map((vm) => lossesOf(vm, patchOf(vm))));
+  const losing = new Set(vms.filter((_, index) => losses[index].length).map(({ id }) => id));
+  const run = () => change(({ id }) => (losing.has(id) ? { confirm_losses: true } : {}));
+  if (!losing.size) return run();
+  return ask({
+    title: "Change the labels?",
+    lines: losses.flat().map(({ text }) => ["Warning", sentence(text)]),
+    isPlan: true,
+    submit: "Change the labels",
+    risk: true,
+    run,
+  });
+}

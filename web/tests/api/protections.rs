@@ -1,0 +1,150 @@
+//! No request opens a VM, ends its backups or brings its deletion nearer unless it says so.
+
+use crate::{
+    fixture::{Answer, Cluster, Node, json},
+    limits::web_vm,
+};
+use expect_test::expect;
+use http::Method;
+use serde_json::{Value, json as value};
+use waifud_api::time::Time;
+use waifud_model::{
+    backup::{Access, BackupCommand},
+    command::{Actor, Command},
+};
+
+const FORWARDS: &str = "/api/v1/net/forwards";
+const RULES: &str = "/api/v1/net/rules";
+
+async fn with_db(more: Value) -> Cluster {
+    let cluster = Cluster::start(1).await;
+    let made = cluster.nodes[0].post("/api/v1/vms", &web_vm("db", more)).await;
+    assert!(made.status.is_success(), "{}", made.text());
+    cluster
+}
+
+async fn patch(node: &Node, query: &str, body: Value) -> Answer {
+    node.call(json(Method::PATCH, &format!("/api/v1/vms/db{query}"), &body.to_string())).await
+}
+
+async fn warnings(node: &Node) -> String {
+    let report = node.get("/api/v1/nodes/n1/doctor").await.json();
+    let found = report["findings"].as_array().unwrap().iter();
+    let found = found.filter(|one| one["topic"] == "open forwards" || one["topic"] == "backup coverage");
+    found.map(|one| format!("{}: {}\n", one["verdict"], one["seen"])).collect()
+}
+
+fn outcome(answer: &Answer) -> String {
+    if answer.status.is_success() { "accepted\n".to_owned() } else { format!("{}\n", answer.problem().detail) }
+}
+
+#[tokio::test]
+async fn empty_limits_are_refused() {
+    let cluster = with_db(value!({})).await;
+    let mut said = String::new();
+    for (path, body) in [
+        (FORWARDS, r#"{"vm":"db","ports":"80","from":[]}"#),
+        (FORWARDS, r#"{"vm":"db","ports":"80","at":null}"#),
+        (FORWARDS, r#"{"vm":"db","ports":null,"at":"192.0.2.50"}"#),
+        (RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80","from":null}]}"#),
+        (RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80","from":{}}]}"#),
+        (RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80","from_network":null}]}"#),
+    ] {
+        said += &outcome(&cluster.nodes[0].post(path, body).await);
+    }
+    expect![[r#"
+        from: it is empty; to allow everyone, leave it out
+        at: it has no value; to open the ports on every host, leave it out
+        ports: it has no value; to forward the whole address, leave it out
+        add[0].from: it has no value; to allow everyone, leave it out
+        from: at least one label
+        add[0].from_network: it has no value; to allow everyone, leave it out
+    "#]]
+    .assert_eq(&said);
+}
+
+#[tokio::test]
+async fn forward_to_a_closed_port_needs_networks() {
+    let cluster = with_db(value!({ "labels": { "app": "db" }, "forwards": ["2200:22"] })).await;
+    let node = &cluster.nodes[0];
+    let rules = value!({ "add": [
+        { "to": { "app": "db" }, "ports": "5432", "from": { "app": "web" } },
+        { "to": { "app": "db" }, "ports": "80" },
+    ] });
+    let mut said =
+        format!("{}\n", node.post(RULES, &rules.to_string()).await.json()["notes"].as_array().unwrap().last().unwrap());
+    for forward in [
+        r#"{"vm":"db","ports":"80:5432"}"#,
+        r#"{"labels":{"app":"db"},"ports":"5432"}"#,
+        r#"{"labels":{"app":"db","env":"later"},"ports":"5432"}"#,
+        r#"{"vm":"db","ports":"5432","from":["10.1.0.0/24"]}"#,
+        r#"{"vm":"db","ports":"8080:80"}"#,
+        r#"{"vm":"db","ports":"2200:22"}"#,
+    ] {
+        said += &outcome(&node.post(FORWARDS, forward).await);
+    }
+    said += &outcome(&node.post(&format!("{FORWARDS}?replace=true"), r#"{"vm":"db","ports":"5432"}"#).await);
+    let new = web_vm("new", value!({ "labels": { "app": "db" }, "forwards": ["2201:22"] }));
+    said += &outcome(&node.post("/api/v1/vms", &new).await);
+    expect![[r#"
+        "the forward 2200/tcp admits everyone to db, which the firewall closes; add it again with waifuctl net forward add … --from NETWORK --replace"
+        from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
+        from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
+        from: the firewall closes app=db,env=later, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
+        accepted
+        accepted
+        accepted
+        from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
+        forwards: the firewall closes new, but this forward would admit everyone; create the VM without this forward, and add it with the networks that may connect, or add a rule that allows 22/tcp from anywhere
+        "warning": "no backup: db"
+        "warning": "the forward 2200/tcp admits everyone to db, which the firewall closes"
+    "#]].assert_eq(&(said + &warnings(node).await));
+}
+
+#[tokio::test]
+async fn labels_take_no_last_rule_or_schedule_unconfirmed() {
+    let cluster = with_db(value!({ "labels": { "app": "db", "env": "prod", "tier": "1" } })).await;
+    let node = &cluster.nodes[0];
+    node.post(RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80"}]}"#).await;
+    let access: Access = serde_json::from_value(value!({ "location": "/srv/backups", "password": "secret" })).unwrap();
+    let (name, repository) = ("nas".parse().unwrap(), "0".repeat(64));
+    let target = BackupCommand::SetTarget { name, access: Box::new(access), repository, rate: None, read_only: false };
+    node.propose_as(Actor::Local { node: node.app.node, uid: 0 }, "target", Command::Backup(target)).await;
+    for labels in [value!({ "env": "prod" }), value!({ "tier": "1" })] {
+        let schedule = value!({ "labels": labels, "target": "nas", "every": "1d", "keep": "7d" });
+        let set = node.call(json(Method::PUT, "/api/v1/backup-schedules", &schedule.to_string())).await;
+        assert!(set.status.is_success(), "{}", set.text());
+    }
+    let mut said = String::new();
+    for labels in [value!({ "tier": null }), value!({ "env": "test" }), value!({ "app": null })] {
+        said += &outcome(&patch(node, "", value!({ "labels": labels })).await);
+    }
+    expect![[r#"
+        accepted
+        confirm_losses: this leaves db without a backup schedule, and so without new backups
+        confirm_losses: this leaves db without its firewall rules, and so open on every port
+    "#]]
+    .assert_eq(&said);
+    let labels = value!({ "app": null, "env": null });
+    let losses = patch(node, "?dry_run=true", value!({ "labels": labels })).await.json()["losses"].take();
+    assert_eq!([&losses[0]["of"], &losses[1]["of"]], ["rules", "backups"]);
+    let confirmed = patch(node, "", value!({ "labels": labels, "confirm_losses": true })).await;
+    assert_eq!(confirmed.json()["labels"], value!({}));
+}
+
+#[tokio::test]
+async fn plus_adds_to_an_expiry() {
+    let cluster = with_db(value!({ "expires": "7d" })).await;
+    let node = &cluster.nodes[0];
+    let end = |answer: Answer| serde_json::from_value::<Time>(answer.json()["expires_at"].take()).unwrap();
+    let first = end(node.get("/api/v1/vms/db").await);
+    for (more, hours) in [("+2h", 2), ("+ 1d", 26)] {
+        assert_eq!(first.age(end(patch(node, "", value!({ "expires": more })).await)).as_secs(), hours * 3600);
+    }
+    assert_eq!(warnings(node).await, "", "a VM that expires needs no backup");
+    patch(node, "", value!({ "expires": "never" })).await;
+    expect![[r#"
+        expires: db does not expire, so nothing can be added; 2h without the plus counts from now
+    "#]]
+    .assert_eq(&outcome(&patch(node, "", value!({ "expires": "+2h" })).await));
+}
