@@ -59,6 +59,7 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let failure = failure.of_new("this resource");
         let text = exit::render(&failure, false).trim_start_matches("error: ").trim_end().to_owned();
+        let text = text.replace("--unchecked (Waifu-Unchecked: true)", "unchecked = true in the provider's block");
         Self { exit: failure.exit(), code: failure.problem().map(|problem| problem.code), text }
     }
 }
@@ -79,6 +80,7 @@ pub struct Options {
     token_file: Option<PathBuf>,
     ca_file: Option<PathBuf>,
     timeout: Option<String>,
+    unchecked: Option<bool>,
 }
 
 /// The connections to a cluster.
@@ -91,7 +93,9 @@ pub struct Cluster {
 
 impl Cluster {
     /// Finds the cluster in the options, the environment or the context. Does not connect yet.
-    pub fn find(Options { host, context, token, token_file, ca_file, timeout }: Options) -> Result<Self, Error> {
+    pub fn find(
+        Options { host, context, token, token_file, ca_file, timeout, unchecked }: Options,
+    ) -> Result<Self, Error> {
         if host.is_some() && context.is_some() {
             return Err(Error::usage("give either host or context"));
         }
@@ -111,7 +115,7 @@ impl Cluster {
             environment.token_file = None;
         }
         let target = Target::of(&global, &environment, &Settings::load()?)?;
-        let client = target.client(&global, &environment)?;
+        let client = target.client(&global, &environment)?.unchecked(unchecked.unwrap_or(false));
         Ok(Self { global, target, client })
     }
 

@@ -10,7 +10,7 @@ use crate::{
         ImportedResource, Named, Planned, Read, Refresh, Schema, Schemas, Upgrade, WithValue,
     },
     resource::{Claims, Job, Resource, Result},
-    schema::STRING,
+    schema::{BOOL, STRING},
     template::Template,
     value::{Object, decode, encode, is_known, object},
     vm::Vm,
@@ -229,6 +229,7 @@ pub(crate) fn schemas() -> Schemas {
             "timeout",
             "How long to wait for one VM, such as `90s` or `1h`. The default is that of `waifuctl`, `5m`.",
         ),
+        Attribute::option("unchecked", BOOL, "Whether user-data that fails its check is stored with a warning."),
     ];
     let about = "Without `host` and `context`, it finds the cluster as `waifuctl` does: in the variables `WAIFU_*`, in the \
                  default context, or at the local socket.";

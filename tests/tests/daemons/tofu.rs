@@ -243,6 +243,20 @@ async fn interruptions_and_outages_lose_no_vm() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs OpenTofu: tests/lab/contract.sh tofu"]
+async fn refused_user_data_has_a_way_on() -> Result<()> {
+    let cluster = three_with_template().await?;
+    let tofu = Tofu::new(&cluster, &[1])?;
+    tofu.write(&small("db", "user_data = base64gzip(\"#cloud-config\")"))?;
+    tofu.refused("plan", "encoded in base64")?;
+    let resource = small("db", "user_data = \"hostname=alpha\"");
+    tofu.write(&resource)?;
+    tofu.refused("plan", "unchecked = true")?;
+    tofu.write(&format!("provider \"waifud\" {{ unchecked = true }}\n{resource}"))?;
+    tofu.apply("1 added").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs OpenTofu: tests/lab/contract.sh tofu"]
 async fn another_cluster_is_left_alone() -> Result<()> {
     let (own, other) = (three_with_template().await?, Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?);
     let tofu = Tofu::new(&own, &[1])?;

@@ -20,6 +20,7 @@ mod yaml;
 pub use kind::Kind;
 pub use network_config::check as check_network_config;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use std::borrow::Cow;
 use waifud_common::text::{TextError, decode, false_space};
 use waifud_model::cloud_init::UserData;
@@ -208,7 +209,9 @@ fn fix(text: &str) -> &'static str {
     let has = |name: &str| keys.iter().any(|(key, _)| key.text() == Some(name));
     let first = text.trim_start().lines().next().unwrap_or_default().to_ascii_lowercase().replace([' ', '_'], "-");
     let is_kind = |line: &str| ["#!", "#cloud-", "## template: jinja"].iter().any(|kind| line.starts_with(kind));
-    if has("variant") && has("version") {
+    if BASE64.decode(text.split_whitespace().collect::<String>()).is_ok_and(|bytes| Kind::of(&bytes) != Kind::Unknown) {
+        "it is encoded in base64: give it decoded; for OpenTofu's cloudinit_config, set gzip and base64_encode to false"
+    } else if has("variant") && has("version") {
         "it looks like a Butane configuration: convert it to Ignition with butane, and give the result"
     } else if ["network", "version", "ethernets"].into_iter().any(has) {
         "it looks like a network-config, which is a document of its own"

@@ -149,7 +149,7 @@ export default view(html, (life) => {
           }),
         },
         { title: "Kind", class: "mid", cell: (token) => kindText(token, store.session?.token_id) },
-        { title: "Role", cell: (token) => word(token.role) },
+        { title: "Role", class: "nowrap", cell: (token) => word(token.role) },
         { title: "Scope", cell: (token) => ({ text: scopeText(token), class: "clamp" }) },
         { title: "Created", class: "mid nowrap", cell: (token) => moment(token.created_at, store.now) },
         { title: "Expires", class: "nowrap", isLabelled: true, cell: expiry },
