@@ -12,9 +12,11 @@ use waifud_api::{
     client::{ClientError, IdempotencyKey},
     exit::Exit,
     forward::{ForwardCreate, ForwardCreateQuery},
+    problem::Problem,
 };
 use waifud_model::{
     firewall::{Rule, Service, spelled},
+    forward::is_global,
     name::VmName,
 };
 
@@ -59,9 +61,7 @@ pub(super) async fn steps(
             match context.client.add_forward(&request, trial, &IdempotencyKey::random()).await {
                 Ok(answer) => (Action::Forward { request, fields }, context.value(answer).warnings),
                 // The cluster's last check is by its present rules and labels. The one above has used those after the plan.
-                Err(ClientError::Problem(problem))
-                    if request.from.is_empty() && problem.errors.iter().any(|error| error.field == "from") =>
-                {
+                Err(ClientError::Problem(problem)) if is_closed_now(&request, &problem) => {
                     (Action::Forward { request, fields }, Vec::new())
                 }
                 Err(ClientError::Problem(problem)) => {
@@ -87,6 +87,13 @@ fn closed_target(forward: &ForwardCreate, network: &Network, rules: &[Rule]) -> 
         Some(to) if reached.clone().next().is_none() => ports.is_closed(to, rules).then(|| spelled(to)),
         _ => reached.find(|(_, labels)| ports.is_closed(labels, rules)).map(|(name, _)| name.to_string()),
     }
+}
+
+/// Whether the cluster asks for networks because of its firewall. A global address needs them in any case.
+fn is_closed_now(forward: &ForwardCreate, problem: &Problem) -> bool {
+    forward.from.is_empty()
+        && !forward.at.is_some_and(is_global)
+        && problem.errors.iter().any(|error| error.field == "from")
 }
 
 pub(super) fn sources(forward: &ForwardCreate) -> String {

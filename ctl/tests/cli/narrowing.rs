@@ -119,6 +119,20 @@ async fn forward_to_a_closed_vm_needs_networks() {
 }
 
 #[tokio::test]
+async fn new_rule_admits_a_forward_except_at_a_global_address() {
+    let fake = Fake::serve(|line, _| match line {
+        _ if line.starts_with("GET") => ok(json!([])),
+        _ if line.contains("/rules") => ok(json!({ "rules": [], "notes": [] })),
+        _ => problem(&Problem::new(ProblemCode::Invalid, "no").with_field("from", "name the networks")),
+    });
+    for (at, code) in [("192.0.2.50", 0), ("9.9.9.9", 8)] {
+        let forward = format!("{{kind: forward, labels: {{app: db}}, ports: 5432, at: {at}}}");
+        let planned = files(&[WIDE, &forward]).apply(&fake, &["--dry-run"]).await;
+        assert_eq!(planned.code, code, "{planned:?}");
+    }
+}
+
+#[tokio::test]
 async fn prune_keeps_the_vms_that_a_file_needs() {
     let forward = "{kind: forward, vm: db, ports: 5432}";
     let (cluster, fake) = with(&[DB, forward]).await;

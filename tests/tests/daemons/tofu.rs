@@ -159,6 +159,27 @@ async fn resources_are_changed_in_place_and_imported() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs OpenTofu: tests/lab/contract.sh tofu"]
+async fn expiry_only_grows_and_losses_are_confirmed() -> Result<()> {
+    let cluster = three_with_template().await?;
+    let tofu = Tofu::new(&cluster, &[2])?;
+    ctl(&cluster, "net allow app=db 22")?;
+    tofu.write(&small("db", "expires = \"1h\"\nlabels = { app = \"db\" }"))?;
+    tofu.apply("1 added")?;
+    for (old, new, words) in [("1h", "30d", "1 changed"), ("30d", "2h", "never shortens")] {
+        tofu.edit(old, new)?;
+        tofu.apply(words)?;
+        assert!(ctl(&cluster, "export db --consistency linearizable")?.contains("expires: 30d"));
+    }
+    tofu.edit("2h", "never")?;
+    tofu.edit("{ app = \"db\" }", "{}\nconfirm_losses = true")?;
+    tofu.apply("1 changed")?;
+    let now = vm(&cluster, "db").await?;
+    assert!(now.expires_at.is_none() && now.labels.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs OpenTofu: tests/lab/contract.sh tofu"]
 async fn state_follows_the_guest() -> Result<()> {
     let (cluster, targets) = (three_with_template().await?, BackupTargets::new()?);
     let tofu = Tofu::new(&cluster, &[3])?;
