@@ -1,7 +1,7 @@
 //! Holds floating addresses on this host's interfaces.
 //!
-//! Each has a lifetime that the daemon renews, so the kernel can remove it if the daemon crashes or hangs. Its scope is the link,
-//! so the host does not choose it as the source for routes with a gateway, and other nodes never see it as this node's.
+//! Each has a lifetime that the daemon renews, so the kernel can remove it if the daemon crashes or hangs. Its scope is the host,
+//! so the kernel answers for it, but never chooses it as the source of a connection, not even for a route on the link.
 
 use super::{Interfaces, arp};
 use crate::{
@@ -135,7 +135,7 @@ async fn add(
 ) -> Result<(), rtnetlink::Error> {
     let mut request = netlink.address().add(index(interface)?, address.into(), 32).replace();
     let message = request.message_mut();
-    message.header.scope = AddressScope::Link;
+    message.header.scope = AddressScope::Host;
     message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
     let mut times = CacheInfo::default();
     times.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(1);

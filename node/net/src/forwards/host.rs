@@ -78,7 +78,8 @@ impl Interfaces {
             let (Some(ip), Ok(name)) = (ip, nix::net::if_::if_indextoname(header.index)) else { continue };
             let interface = name.to_string_lossy().into_owned();
             let expires = !header.flags.contains(AddressHeaderFlags::Permanent);
-            if header.prefix_len == 32 && header.scope == AddressScope::Link && expires {
+            // 0.4 gives them the scope of the link.
+            if header.prefix_len == 32 && matches!(header.scope, AddressScope::Host | AddressScope::Link) && expires {
                 found.held.push((ip, message));
             } else if !is_inside(&interface, bridge) {
                 let address = Ipv4Net::new(ip, header.prefix_len).unwrap_or(ip.into());

@@ -151,3 +151,15 @@ async fn guests_port_is_no_uplink_of_a_bridge() {
     assert!(!host.networks(None).can_hold(AT));
     assert_eq!(host.cut_off_from(AT, BRIDGE), Some(("br0", vec!["eth0".to_owned()])));
 }
+
+#[tokio::test]
+async fn host_never_sends_from_a_floating_address() {
+    if !is_in_landscape("host_never_sends_from_a_floating_address") {
+        return;
+    }
+    serve(&mut Filter::default(), Some("80")).await;
+    assert!(Command::new("ip").args(["route", "add", "203.0.113.0/24", "dev", "br0"]).status().unwrap().success());
+    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+    socket.connect("203.0.113.5:2049").unwrap();
+    assert_eq!(socket.local_addr().unwrap().ip().to_string(), "192.0.2.1");
+}
