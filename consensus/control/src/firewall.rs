@@ -5,7 +5,7 @@ use ipnet::Ipv4Net;
 use std::{collections::BTreeMap, net::IpAddr};
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
-    firewall::{Policy, Rule},
+    firewall::{Barrier, Between, Guest, Outside, Policy, Reason, Rule},
     ids::NodeId,
     vm::Vm,
 };
@@ -19,14 +19,21 @@ pub struct Firewall {
     /// See [`View::vms_for`].
     pub vms: Vec<Vm>,
     nodes: Vec<(NodeId, IpAddr)>,
+    /// In a recovery drill: the VMs' range, which no guest leaves.
+    drill: Option<Ipv4Net>,
 }
 
 impl Firewall {
-    pub fn read(view: &View<'_>) -> Result<Self, ReadError> {
+    pub fn read(view: &View<'_>, is_drill: bool) -> Result<Self, ReadError> {
         let rules = view.net_rules()?;
-        let vms = view.vms_for(&rules)?;
+        let mut vms = view.vms_for(&rules)?;
+        let mut drill = None;
+        if is_drill {
+            drill = view.cluster()?.map(|cluster| cluster.cidr);
+            vms.extend(view.vms_brief()?.into_iter().map(|brief| brief.vm));
+        }
         let nodes = view.nodes_brief()?.iter().map(|node| (node.id, node.advertise.ip().to_canonical())).collect();
-        Ok(Self { rules, vms, nodes })
+        Ok(Self { rules, vms, nodes, drill })
     }
 
     /// A node that is not heard keeps its `earlier` networks.
@@ -44,6 +51,20 @@ impl Firewall {
     }
 
     pub fn policy(&self, hosts: &HostNetworks) -> Policy {
-        Policy::new(&self.rules, &self.vms, &Vec::from_iter(hosts.values().flatten().copied()))
+        let mut policy = Policy::new(&self.rules, &self.vms, &Vec::from_iter(hosts.values().flatten().copied()));
+        if let Some(range) = self.drill {
+            keep_inside(&mut policy, &self.vms, range);
+        }
+        policy
     }
+}
+
+/// Lets guests reach only each other. They are copies of real ones, and would send their mail and run their jobs again.
+fn keep_inside(policy: &mut Policy, vms: &[Vm], range: Ipv4Net) {
+    // This also keeps their queries for names on the host.
+    policy.guests.extend(vms.iter().map(|vm| (vm.ip, Guest { mac: vm.mac, outside: Outside::None })));
+    let other_half = |half: Ipv4Net| half.supernet()?.subnets(half.prefix_len()).ok()?.find(|other| *other != half);
+    let elsewhere = std::iter::successors(Some(range.trunc()), Ipv4Net::supernet).filter_map(other_half).collect();
+    let between = Between::From(policy.guests.keys().copied().collect(), elsewhere);
+    policy.barriers.insert(0, Barrier { reason: Reason::Drill, between, openings: Vec::new() });
 }

@@ -7,7 +7,7 @@ mod command;
 mod damage;
 mod policy;
 
-pub use command::{BackupCommand, Replaced, RestoreVm, Verdict};
+pub use command::{BackupCommand, Replaced, RestoreVm, UndoRestore, Verdict};
 pub use damage::Damage;
 pub use policy::{Coverage, VERIFY_EVERY, coverage, expired, heir, newest, next_order, scheduled_at, to_verify};
 

@@ -12,6 +12,7 @@ use crate::{
     forward::{PortRange, Ports, Protocol, network},
     ids::RuleId,
     labels::Labels,
+    vm::VmSpec,
 };
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -88,10 +89,10 @@ impl Rule {
         }
     }
 
-    /// Whether it names a VM with these labels, at either end.
-    pub fn names(&self, labels: &Labels) -> bool {
+    /// Whether it names a VM, at either end.
+    pub fn names(&self, VmSpec { labels, passive, .. }: &VmSpec) -> bool {
         self.guards(labels)
-            || matches!(self, Self::Allow(Allow { from: Source::Labels(from), .. }) if labels.contains_all(from))
+            || matches!(self, Self::Allow(Allow { from: Source::Labels(from), .. }) if !passive && labels.contains_all(from))
     }
 }
 

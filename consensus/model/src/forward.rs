@@ -106,7 +106,7 @@ impl Forward {
     pub fn reaches(&self, vm: &Vm) -> bool {
         let is_target = match &self.target {
             ForwardTarget::Vm(id) => *id == vm.id,
-            ForwardTarget::Labels(labels) => vm.spec.labels.contains_all(labels),
+            ForwardTarget::Labels(labels) => !vm.spec.passive && vm.spec.labels.contains_all(labels),
             ForwardTarget::Cluster => false,
         };
         is_target && vm.phase == Phase::Live && vm.spec.hardware.cluster_card

@@ -136,6 +136,7 @@ fn of_past(past: &PreservedState) -> u32 {
         SECOND,
         needs(THIRD, deletion.is_some() || past.epoch.is_some()),
         needs(FOURTH, has_forwards || has_times),
+        needs(FIFTH, past.history.replacement.is_some()),
         highest(deletion.iter().flat_map(|deletion| &deletion.backup_schedules).map(of_backup_schedule)),
     ])
 }
@@ -216,7 +217,10 @@ fn of_backup_command(command: &BackupCommand) -> u32 {
         BackupCommand::SetSchedule(schedule) => of_backup_schedule(schedule),
         BackupCommand::Record(backup) => of_backup(backup),
         BackupCommand::Sync { found, .. } => highest(found.iter().map(of_backup)),
-        BackupCommand::Restore(restore) => of_new_vm(&restore.create),
+        BackupCommand::Restore(restore) => {
+            of_new_vm(&restore.create).max(needs(FIFTH, restore.replaces.iter().any(|old| old.replica.is_some())))
+        }
+        BackupCommand::UndoRestore(_) => FIFTH,
         BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_) => THIRD,
         BackupCommand::Requested(_) => FIFTH,
         BackupCommand::ConfirmSheet(_)

@@ -11,7 +11,7 @@ mod terms;
 mod times;
 
 pub use ahead::{Ahead, Lead};
-pub use history::{Deletion, DiskHistory, DiskSet, Identity, Orphans, Restore};
+pub use history::{Deletion, DiskHistory, DiskSet, Identity, Orphans, Replacement, Restore};
 pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
 pub use rule::{KeepRule, Rule, Schedules, Zones};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget, describe};

@@ -8,7 +8,7 @@ use super::{
     view::View,
 };
 use waifud_model::{
-    backup::RestoreVm,
+    backup::{RestoreVm, UndoRestore},
     change::VmChange,
     command::{Actor, CreateVm, SetCloudInit},
     digest::Blake3,
@@ -36,6 +36,11 @@ impl View<'_> {
     /// A VM as it would be after a backup is restored, or why that is refused.
     pub fn try_restore_backup(&self, restore: &RestoreVm) -> Result<Result<Vm, Reject>, ReadError> {
         answer(rules::backups::may_restore(*self, restore, self.log_time()?).map(|failover| failover.new))
+    }
+
+    /// The VM that comes back if a restore is undone, or why that is refused.
+    pub fn try_undo_restore(&self, undo: UndoRestore) -> Result<Result<Vm, Reject>, ReadError> {
+        answer(rules::restores::may_undo(*self, undo).map(|undone| undone.replaced.after))
     }
 
     /// Whether a VM could take over a domain now.

@@ -70,7 +70,7 @@ pub(crate) fn backup(n: u8) -> Backup {
     }
 }
 
-fn schedule() -> BackupCommand {
+pub(crate) fn schedule() -> BackupCommand {
     let vms = Some(ScheduleTarget::Vm(vm_id(0)));
     BackupCommand::SetSchedule(BackupSchedule {
         vms,
@@ -95,7 +95,7 @@ pub(crate) fn restore(was: &Vm, n: u8, on: u8, replaces: Option<u8>) -> BackupCo
         history,
         epoch: None,
     });
-    let replaces = replaces.map(|old| Replaced { vm: vm_id(old), name: vm_name(100 + old) });
+    let replaces = replaces.map(|old| Replaced { vm: vm_id(old), name: vm_name(100 + old), replica: None });
     let create = CreateVm { name: vm_name(0), past, ..vm(n, on) };
     BackupCommand::Restore(Box::new(RestoreVm { backup: id(1), create, replaces }))
 }
@@ -227,7 +227,7 @@ fn restored_vm_takes_over_name_identity_and_schedule() {
         bench.done(Command::Backup(restore(&was, 1, on, Some(0))));
         let [old, new] = [0, 1].map(|n| record(&bench, n));
         assert_eq!((&new.name, new.ip, new.mac, new.instance_id()), (&was.name, was.ip, was.mac, was.instance_id()));
-        assert_eq!((&old.name, old.desired, old.spec.labels.is_empty()), (&vm_name(100), Desired::Stopped, true));
+        assert_eq!((&old.name, old.desired, old.spec.passive), (&vm_name(100), Desired::Stopped, true));
         assert!(old.instance_id() != was.instance_id() && old.power_at > was.power_at);
         assert_eq!(bench.view().backup_schedules().unwrap()[0].vms, Some(ScheduleTarget::Vm(new.id)));
 

@@ -29,6 +29,7 @@ mod property;
 mod reboots;
 mod reference;
 mod replicas;
+mod restores;
 mod rules;
 mod scenario;
 mod scope;

@@ -35,7 +35,8 @@ pub(super) async fn steps(
 ) -> Result<Vec<Step>, Failure> {
     let filter: Filter = labels.iter().cloned().map(Term::Label).collect();
     let mut others = context.value(context.client.vms(&filter).await?);
-    others.retain(|vm| vm.phase == Phase::Live && !named.described.contains(&vm.name));
+    // A passive VM has the labels of its original, and may have the only copy of the data from before a restore.
+    others.retain(|vm| vm.phase == Phase::Live && !vm.passive && !named.described.contains(&vm.name));
     network.labels.retain(|name, _| others.iter().all(|vm| vm.name != *name));
     let needs = Vec::from_iter(others.iter().map(|vm| needed_by(vm, named, network)));
     let (mut steps, mut unneeded) = (Vec::new(), Vec::new());

@@ -110,7 +110,8 @@ pub(crate) enum Command {
     /// Restore a VM, beside or over the present one, even if its node is dead
     #[command(before_help = "Examples:
   waifuctl backup restore db-1
-  waifuctl backup restore db-1@2d --as db-old --no-start
+  waifuctl backup restore db-1@2d --as db-check --no-start
+  waifuctl backup restore --undo db-1
   waifuctl backup restore --lost")]
     Restore(restore::Args),
     /// Delete backups

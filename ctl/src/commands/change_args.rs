@@ -91,6 +91,9 @@ pub(crate) struct SetArgs {
     /// What it reaches: with internet no private network and no other VM; rules still let it reach VMs
     #[arg(long, value_name = "all|internet|none", group = "what")]
     pub(super) outside: Option<Outside>,
+    /// With yes, as for a copy, no forward leads to it and no rule admits it by its labels
+    #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
+    pub(super) passive: Option<bool>,
     /// Delete it after this time from now: 90m, 2h, 7d; +2h adds to its expiry
     #[arg(long, value_name = "TIME|never", group = "what")]
     pub(super) expires: Option<ExpiryChange>,

@@ -28,6 +28,9 @@ pub(crate) struct Args {
     /// Leave the new VM stopped
     #[arg(long)]
     no_start: bool,
+    /// Let it get the connections of forwards and the rights of its labels at once
+    #[arg(long)]
+    active: bool,
     /// Only check whether it could be created
     #[arg(long)]
     dry_run: bool,
@@ -38,19 +41,26 @@ pub(super) fn original(text: &str) -> Result<FromVmQuery, NameError> {
     Ok(FromVmQuery { vm: vm.parse()?, snapshot: snapshot.map(str::parse).transpose()?, shared: false })
 }
 
-pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }: Args) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, Args { from, new, no_start, active, dry_run }: Args) -> Result<(), Failure> {
     let new = new.get()?;
     let original = context.value(context.client.vm(&from.vm).await?);
     if !original.labels.is_empty() {
         context.hint(&format!("{new} gets the labels of {}, so schedules by label cover it too", from.vm));
     }
-    reach::warn_of_copy(context, &original, new.as_str()).await;
     if original.network_config.is_some() {
         context.hint(&format!("{new} gets no network-config, because that of {} may name its addresses", from.vm));
     }
     let clock = context.progress.phase(&format!("copying {} to {new}", from.vm));
-    let query = CopyQuery { to: new, snapshot: from.snapshot, stopped: no_start, dry_run };
+    let query = CopyQuery { to: new, snapshot: from.snapshot, stopped: no_start, active, dry_run };
     let mut vm = wait::job(context, context.client.copy_vm(&from.vm, &query)).await?;
+    if vm.passive {
+        context.hint(&format!(
+            "{0} is passive, so no forward leads to it and no rule admits it by its labels until:  waifuctl set {0} --passive no",
+            vm.name
+        ));
+    } else if !active {
+        reach::warn_of_copy(context, &original, vm.name.as_str()).await;
+    }
     if dry_run {
         context.hint(&format!("would copy {} to {} on {}", from.vm, vm.name, vm.node));
         return Ok(());

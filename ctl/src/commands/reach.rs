@@ -53,7 +53,7 @@ pub(super) async fn list_going(context: &Context, vms: &[Vm]) {
     }
 }
 
-/// Names the forwards that a copy of `original` joins by its labels.
+/// Names the forwards that a copy of `original` joins by its labels, because the cluster is too old for passive VMs.
 pub(super) async fn warn_of_copy(context: &Context, original: &Vm, copy: &str) {
     for forward in forwards(context, original).await.iter().filter(|forward| forward.labels.is_some()) {
         let (labels, opening) = (target(forward), &forward.opening);

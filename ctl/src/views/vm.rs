@@ -290,6 +290,7 @@ fn others(vm: &Vm) -> impl Iterator<Item = (String, String)> {
     let is_set = |(name, text): &(&str, String)| match *name {
         "failover" => !vm.failover.is_manual(),
         "outside" => !vm.outside.is_all(),
+        "passive" => vm.passive,
         _ => !text.is_empty(),
     };
     let defaults = waifud_api::vm::Hardware::default().settings();

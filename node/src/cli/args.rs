@@ -151,7 +151,7 @@ pub(super) fn command() -> Command {
                         .help("read the password from a file, or standard input (-); by default, ask for it"),
                 )
                 .arg(Arg::new("drill").long("drill").action(ArgAction::SetTrue).help(
-                    "test a backup on a spare machine: the cluster only reads backup targets, and sends no notifications",
+                    "test a backup on a spare machine: the cluster only reads backup targets and sends no notifications, and its guests reach only each other",
                 ))
                 .arg(yes())
                 .after_help(

@@ -217,6 +217,7 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     if is_drill {
         output::hint(
             "this is a drill: this cluster treats all backup targets as read-only, sends no notifications, opens no forwards, \
+             lets its guests reach only each other, \
              and leaves Ceph and the real nodes' pools alone\n\
              start it: systemctl start waifud",
         );

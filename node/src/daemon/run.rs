@@ -82,6 +82,8 @@ pub async fn run(
         // The real node has the same entries in the cache, and the same route in the tailnet.
         config.cache = Default::default();
         config.network.tailscale = false;
+        // The firewall does not cover cards in the LAN.
+        config.network.bridges.clear();
     }
     let kept_bridge = kept_bridge::keep(&mut config.network.bridge);
     let facts = facts::detect(&config)?;

@@ -148,7 +148,7 @@ impl VmService {
             consensus,
             storage,
             disks: NodeDisks { unused_disks, keep: config.node.keep_deleted, renewed: Arc::default() },
-            backups: NodeBackups::new(targets),
+            backups: NodeBackups::new(targets, Layout::new(&config.node.data_dir).drill().exists()),
             reconciler: NodeReconciler::default(),
             consoles: GuestConsoles::default(),
             agents: NodeAgents::default(),

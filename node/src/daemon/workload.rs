@@ -102,7 +102,9 @@ impl Workload {
             node_addresses::follow(consensus.clone(), gossip.peers().observed_addresses()).await;
         let guests = network_layout(config, cluster, record);
         let dir = layout.cluster().root().to_owned();
-        let firewall = Arc::new(Keeper::new(record.id, guests.clone(), consensus.clone(), observer.observed(), dir));
+        let is_drill = layout.drill().exists();
+        let firewall =
+            Arc::new(Keeper::new(record.id, guests.clone(), consensus.clone(), observer.observed(), dir, is_drill));
         let network = LibvirtNetwork::new(&config.hypervisor.uri, guests).with_rules(firewall.clone());
         let network = Arc::new(network.with_access(access(config), nodes));
         let network_probe = Arc::new(NetworkProbe(network.clone()));

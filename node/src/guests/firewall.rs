@@ -42,6 +42,7 @@ pub(crate) struct Keeper {
     deletions: watch::Receiver<Instant>,
     /// The directory of the file with the hosts' networks.
     dir: PathBuf,
+    is_drill: bool,
     known: Mutex<Known>,
 }
 
@@ -68,10 +69,11 @@ impl Keeper {
         consensus: Handle,
         observed: watch::Receiver<Arc<Observed>>,
         dir: PathBuf,
+        is_drill: bool,
     ) -> Self {
         let hosts = HOST_NETWORKS.read_json_or_warn(&dir.join(HOST_NETWORKS.name()));
         let known = Mutex::new(Known { hosts: hosts.unwrap_or_default(), ..Known::default() });
-        Self { me, layout, consensus, observed, deletions: deletions(), dir, known }
+        Self { me, layout, consensus, observed, deletions: deletions(), dir, is_drill, known }
     }
 
     /// Never returns.
@@ -91,7 +93,8 @@ impl Keeper {
         let index = Some(self.consensus.applied().borrow().index);
         let is_new = known.index != index;
         if is_new {
-            known.recorded = self.consensus.read(Firewall::read).await?;
+            let is_drill = self.is_drill;
+            known.recorded = self.consensus.read(move |view| Firewall::read(view, is_drill)).await?;
             known.index = index;
         }
         let hosts = known.recorded.host_networks(&self.observed.borrow().clone(), &known.hosts);

@@ -165,7 +165,7 @@ fn only_vms_that_answer_share_a_port(cluster: &Cluster, three: &Guest) -> Result
     signal("CONT")?;
     shared_by(&["one", "three"])?;
     let copied = says(cluster, &["copy", "two", "twin", "--no-start"])?;
-    assert!(copied.contains("twin has app=web, so it gets connections of the forward 8081"), "{copied}");
+    assert!(copied.contains("twin is passive"), "{copied}");
     Ok(())
 }
 

@@ -221,7 +221,20 @@ pub struct RestoreQuery {
     pub dry_run: bool,
 }
 
-/// The result of a restore.
+/// The query of `POST /vms/{name}/undo-restore`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct UndoRestoreQuery {
+    /// Leave the VM that comes back stopped, even if the restored one runs.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Only show what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The result of a restore, or of undoing one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Restored {
     /// The new VM.

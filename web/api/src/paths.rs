@@ -259,6 +259,8 @@ pub const BACKUP_VERIFY: &str = "/api/v1/backups/{id}/verify";
 /// `POST` restores a backup (query [`RestoreQuery`](crate::backup::RestoreQuery)) and gives
 /// [`Restored`](crate::backup::Restored).
 pub const BACKUP_RESTORE: &str = "/api/v1/backups/{id}/restore";
+/// `POST` undoes the restore over a VM (query [`UndoRestoreQuery`](crate::backup::UndoRestoreQuery)) and gives the same.
+pub const VM_UNDO_RESTORE: &str = "/api/v1/vms/{name}/undo-restore";
 /// `GET` lists a directory in a backup (query [`BackupFileQuery`](crate::backup::BackupFileQuery)).
 pub const BACKUP_DIRECTORY: &str = "/api/v1/backups/{id}/directory";
 /// `GET` gives the bytes of a file in a backup (the same query).

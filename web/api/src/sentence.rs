@@ -84,6 +84,8 @@ const PHRASES: &[(&str, &str)] = &[
     ("restored+ip", "was restored from the backup {restored}"),
     ("restored", "was restored to the snapshot {restored}"),
     ("replaced_by", "was replaced by a VM from a backup; it was called {-name}"),
+    ("undone_for", "was set aside, because its restore was undone; it was called {-name}"),
+    ("back_for", "is back in place of the VM from a backup; it was called {-name}"),
     ("boot_once", "was asked to boot from its CD"),
     ("reboots", "was asked to reboot"),
     ("migration=copying", "began to move to {migration_to}"),

@@ -174,6 +174,9 @@ pub struct CopyQuery {
     /// Leave the new VM stopped.
     #[serde(default)]
     pub stopped: bool,
+    /// Let it get the connections of forwards and the rights of its labels at once. By default, a copy with labels is `passive`.
+    #[serde(default)]
+    pub active: bool,
     /// Only check whether it could be created.
     #[serde(default)]
     pub dry_run: bool,

@@ -299,6 +299,7 @@ pub(crate) mod tests {
             max_loss: Default::default(),
             backup_without: Default::default(),
             outside: Default::default(),
+            passive: false,
             expires_at: None,
             expiry_waits: false,
         }
@@ -343,6 +344,7 @@ pub(crate) mod tests {
               "autostart": true,
               "failover": "manual",
               "outside": "all",
+              "passive": false,
               "firmware": "bios",
               "cpu_model": "host",
               "pool": "default",

@@ -154,7 +154,7 @@ pub(crate) async fn to_vm(
             description: String::new(),
             name: query.to,
             cpus: former.as_ref().map_or(1, |spec| spec.cpus),
-            memory: query.memory.map(ByteSize::bytes).or(former.map(|spec| spec.memory)).unwrap_or_else(VmCreate::default_memory),
+            memory: query.memory.map(ByteSize::bytes).or(former.as_ref().map(|spec| spec.memory)).unwrap_or_else(VmCreate::default_memory),
             root: DiskFile { format: DiskFormat::Raw, length, size: ByteSize::bytes(length.next_multiple_of(ZFS_BLOCK)) },
             disks: Vec::new(),
             node: Some(app.name.clone()),
@@ -166,7 +166,14 @@ pub(crate) async fn to_vm(
             start_order: None,
         } copied hardware from hardware
     };
-    let create = vm_import::plan(app, caller, &import).await?.create;
+    let mut create = vm_import::plan(app, caller, &import).await?.create;
+    // It has the data of that VM, so it is as closed.
+    if let Some(former) = former {
+        create.spec.outside = former.outside;
+        if super::vm_copy::is_passive(app, &former) {
+            (create.spec.labels, create.spec.passive) = (former.labels, true);
+        }
+    }
     let planned = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
     let task = app.tasks.begin(Kind::Copy, Object::NewVm(import.name), format!("from {file}"), author.person());
     let write_disk = async {

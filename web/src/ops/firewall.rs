@@ -94,10 +94,7 @@ async fn mistakes(app: &App, rules: &[Rule], seen: &Seen) -> Result<BTreeSet<Str
     let mut tokens = app.consensus.read(|view| view.api_tokens()).await?;
     tokens.retain(|token| token.role >= Role::Operator && !token.scope.is_whole());
     let mut notes = BTreeSet::new();
-    let having = |labels: &Labels| {
-        let selected = seen.policy.selections.get(&spelled(labels));
-        Vec::from_iter(seen.vms.iter().filter(|vm| selected.is_some_and(|all| all.contains(&vm.ip))))
-    };
+    let having = |labels: &Labels| Vec::from_iter(seen.vms.iter().filter(|vm| vm.spec.labels.contains_all(labels)));
     let mut keys = Vec::new();
     for rule in rules {
         let (to, from) = match rule {
@@ -110,7 +107,9 @@ async fn mistakes(app: &App, rules: &[Rule], seen: &Seen) -> Result<BTreeSet<Str
         };
         let unused = [Some(to), from].into_iter().flatten().filter(|labels| having(labels).is_empty());
         notes.extend(unused.map(|labels| format!("no VM has {} yet", spelled(labels))));
-        let Some((from, senders)) = from.map(|from| (from, having(from))) else { continue };
+        let Some(from) = from else { continue };
+        let (passive, senders): (Vec<_>, Vec<_>) = having(from).into_iter().partition(|vm| vm.spec.passive);
+        notes.extend(names(passive.into_iter()).map(|vms| format!("this does not admit the passive {vms}")));
         let is_apart = |vm: &&Vm, other: &&Vm| vm.id == other.id || seen.policy.services(vm.ip, other.ip).is_empty();
         let targets = having(to);
         if (1..=PAIRS_MAX).contains(&(senders.len() * targets.len()))

@@ -298,7 +298,13 @@ pub(crate) async fn own_obstacle(app: &App, caller: &Caller, query: ObstacleQuer
 async fn of_labels(app: &App, caller: &Caller, forward: &Forward) -> Result<Vec<String>, Failure> {
     let ForwardTarget::Labels(labels) = &forward.target else { return Ok(Vec::new()) };
     let (mut vms, mut tokens) = app.consensus.read(|view| Ok((view.vms_brief()?, view.api_tokens()?))).await?;
+    let has_passive = vms.iter().any(|brief| {
+        brief.vm.spec.passive && caller.scope.has(&brief.vm.spec.labels) && brief.vm.spec.labels.contains_all(labels)
+    });
     vms.retain(|brief| forward.reaches(&brief.vm));
+    if vms.is_empty() && has_passive {
+        return Ok(vec![format!("only passive VMs have {}: waifuctl set VM --passive no", forward.target)]);
+    }
     if vms.is_empty() {
         return Ok(vec![format!("no VM has {} yet", forward.target)]);
     }

@@ -96,7 +96,12 @@ fn lacks_replica(Vm { name, .. }: &Vm) -> Failure {
 }
 
 /// The node for a new replica, by the rules of placement.
-async fn choose(app: &App, vm: &Vm, to: Option<NodeName>, planned: &Planned) -> Result<(NodeId, NodeName), Failure> {
+pub(super) async fn choose(
+    app: &App,
+    vm: &Vm,
+    to: Option<NodeName>,
+    planned: &Planned,
+) -> Result<(NodeId, NodeName), Failure> {
     if let Some(to) = to.clone() {
         let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(ControlError::Missing)?;
         // The state's rule refuses these with its own words.

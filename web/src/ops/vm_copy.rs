@@ -24,7 +24,7 @@ use waifud_model::{
     name::{SnapshotName, TemplateName},
     storage::DiskSet,
     template::{GuestSystem, ImageFormat, Source, TemplateVersion},
-    vm::{Desired, Vm},
+    vm::{Desired, Vm, VmSpec},
 };
 use waifud_tasks::{Kind, Object};
 
@@ -46,6 +46,18 @@ async fn original(app: &App, vm: &Vm, snapshot: Option<&SnapshotName>) -> Result
     Ok(Original { snapshot, disks, version })
 }
 
+/// Whether a VM that comes to stand beside its original begins passive. Without labels, it has nothing to act by.
+pub(super) fn is_passive(app: &App, spec: &VmSpec) -> bool {
+    !spec.labels.is_empty() && app.consensus.check_level(level::FIFTH).is_ok()
+}
+
+/// What the user must know of a new VM that is passive.
+pub(super) fn passive_note(Vm { name, spec, .. }: &Vm) -> Option<String> {
+    spec.passive.then(|| {
+        format!("it is passive, so no forward leads to it and no rule admits it by its labels until: waifuctl set {name} --passive no")
+    })
+}
+
 pub(crate) async fn to_vm(
     app: &App,
     caller: &Caller,
@@ -63,6 +75,7 @@ pub(crate) async fn to_vm(
         let mut spec = disks.applied(vm.spec.clone(), Generation::FIRST);
         spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
         spec.protected = false;
+        spec.passive = !query.active && is_passive(app, &spec);
         spec.outside = spec.outside.max(limits.outside);
         // A snapshot may be from before the VM was on Ceph.
         if spec.disks().any(|(pool, _)| vm.spec.disks().all(|(present, _)| present != pool)) {

@@ -79,7 +79,10 @@ pub(crate) async fn run(
     let Some(was) = app.disks.renew(id).await.map_err(Failure::Disks)? else {
         return Err(Failure::NotKept { name, silent });
     };
-    let was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
+    // Under another name, it comes back beside the VM that has taken its place.
+    let is_beside = to.as_ref().is_some_and(|to| *to != name);
+    let mut was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
+    was.spec.passive |= is_beside && super::vm_copy::is_passive(app, &was.spec);
     let old_address = was.ip;
     let had = was.spec.hardware.devices.clone();
     let is_stopped = Vm { desired: Desired::Stopped, ..was.clone() };
@@ -115,6 +118,7 @@ pub(crate) async fn run(
             let warning = warning
                 .into_iter()
                 .chain(off)
+                .chain(super::vm_copy::passive_note(&done.value))
                 .chain(moved)
                 .chain(taken)
                 .reduce(|first, second| format!("{first}; {second}"));

@@ -30,7 +30,7 @@ use http::{StatusCode, header};
 use waifud_api::{
     backup::{
         Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupStatus, BackupsQuery, RestoreQuery, Restored,
-        VerifyQuery,
+        UndoRestoreQuery, VerifyQuery,
     },
     headers::OCTET_STREAM,
 };
@@ -194,6 +194,22 @@ pub(super) async fn restore(
         Ok(changed(StatusCode::CREATED, restore::run(&app, &caller.scope, Some(&author), plan).await?))
     };
     request_id::detached(restore).await
+}
+
+/// Undo the restore of a backup over a VM.
+///
+/// The replaced VM gets its name, address, forwards and schedules back. The restored one is switched off and renamed, and keeps its disks.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/undo-restore", tag = "backups", operation_id = "undo_restore",
+    params(("name" = String, Path), UndoRestoreQuery),
+    responses((status = 200, body = Restored)))]
+pub(super) async fn undo_restore(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    name: VmRef,
+    Query(query): Query<UndoRestoreQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, backup::undo::run(&app, &caller.author(key), name, query).await?))
 }
 
 /// List a directory in a backup. This reads ext2, ext3 and ext4.

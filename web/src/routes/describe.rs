@@ -39,7 +39,7 @@ const LIVE: [&str; 17] = [
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 20] = [
+const UNSEEN: [&str; 21] = [
     "/api/v1/nodes/{name}/settings",
     "/api/v1/nodes/{name}/devices/{device}",
     "/api/v1/nodes/{name}/acknowledged/{check}",
@@ -57,6 +57,7 @@ const UNSEEN: [&str; 20] = [
     "/api/v1/templates/{name}/settings",
     "/api/v1/templates/{name}/versions",
     "/api/v1/vms/{name}/undelete",
+    "/api/v1/vms/{name}/undo-restore",
     "/api/v1/vms/{name}/adopt",
     "/api/v1/vms/{name}/snapshots/{snapshot}/keep",
     "/api/v1/vms/{name}/snapshots/{snapshot}/note",

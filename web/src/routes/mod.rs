@@ -78,6 +78,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
         .routes(routes!(snapshots::expire_now))
         .routes(routes!(backup_settings::expire_now))
+        .routes(routes!(backups::undo_restore))
         .routes(routes!(backups::list))
         .routes(routes!(backups::status))
         .routes(routes!(backup_settings::targets))

@@ -24,7 +24,9 @@ pub(crate) struct Seen {
 
 impl Seen {
     pub(crate) async fn read(app: &App, scope: &Scope) -> Result<Self, Failure> {
-        let (mut firewall, all) = app.consensus.read(|view| Ok((Firewall::read(view)?, view.vms_brief()?))).await?;
+        let is_drill = app.backups.is_drill();
+        let (mut firewall, all) =
+            app.consensus.read(move |view| Ok((Firewall::read(view, is_drill)?, view.vms_brief()?))).await?;
         let is_seen = |vm: &Vm| vm.phase == Phase::Live && scope.has(&vm.spec.labels);
         firewall.vms = all.into_iter().map(|brief| brief.vm).filter(is_seen).collect();
         let policy = firewall.policy(&firewall.host_networks(&app.observed(), &Default::default()));
@@ -52,7 +54,9 @@ impl Seen {
         let count = |labels: &Labels| self.policy.selections.get(&spelled(labels)).map_or(0, BTreeSet::len);
         let (vms, sources) = match rule {
             Rule::Isolate(_) => (self.vms.iter().filter(|vm| rule.guards(&vm.spec.labels)).count(), None),
-            Rule::Allow(Allow { to, from: Source::Labels(from), .. }) => (count(to), Some(count(from))),
+            Rule::Allow(Allow { to, from: Source::Labels(from), .. }) => {
+                (count(to), Some(self.policy.sources(from).map_or(0, BTreeSet::len)))
+            }
             Rule::Allow(Allow { to, .. }) => (count(to), None),
         };
         NetRule { id: rule.id(), text: rule.to_string(), rule: rule.clone().into(), vms, sources }
@@ -64,7 +68,7 @@ impl Seen {
             groups.entry(self.policy.services(other.ip, vm.ip)).or_default().push(other.name.clone());
         }
         let shut_out = groups.remove(&BTreeSet::new()).map_or(0, |vms| vms.len());
-        let own: Vec<_> = self.rules.iter().filter(|rule| rule.names(&vm.spec.labels)).collect();
+        let own: Vec<_> = self.rules.iter().filter(|rule| rule.names(&vm.spec)).collect();
         let closed = self.policy.is_closed(vm.ip);
         let mut networks = BTreeMap::<_, BTreeSet<_>>::new();
         for rule in own.iter().filter(|rule| rule.guards(&vm.spec.labels)) {

@@ -114,6 +114,9 @@ fn direct(seen: &Seen, scope: &Scope, from: &End, to: &End, knock: Knock) -> Opt
             format!("the rule \"isolate {key}\" keeps {sender} and {receiver} apart")
         }
         Decision::Refused(Reason::Outside(outside)) => format!("{sender} has --outside {outside}"),
+        Decision::Refused(Reason::Drill) => {
+            return Some(answer(false, "the guests of a recovery drill reach only each other", None));
+        }
         Decision::Refused(Reason::Closed) => format!("{receiver} accepts only what rules allow, and none allows this"),
     };
     Some(answer(false, reason, remedy(seen, from, to, knock).filter(|_| scope.is_whole()).as_deref()))
@@ -134,6 +137,9 @@ fn to_node(vm: &Vm, node: &Node, address: Option<Ipv4Addr>, knock: Knock) -> Net
 fn remedy(seen: &Seen, from: &End, to: &End, knock: Knock) -> Option<String> {
     let (End::Vm(to), Knock::Port(..)) = (to, knock) else { return None };
     let from = match from {
+        End::Vm(from) if from.spec.passive => {
+            return Some(format!("no rule admits a passive VM by its labels: waifuctl set {} --passive no", from.name));
+        }
         End::Vm(from) => spelled(&from.spec.labels),
         End::Address(address) => address.to_string(),
         End::Node(..) => return None,

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 176] = [
+const OPERATIONS: [(&str, &str, Rule); 177] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -132,6 +132,7 @@ const OPERATIONS: [(&str, &str, Rule); 176] = [
     ("delete", "/api/v1/backups/{id}", Rule::Forbidden),
     ("post", "/api/v1/backups/{id}/verify", Rule::Forbidden),
     ("post", "/api/v1/backups/{id}/restore", Rule::Forbidden),
+    ("post", "/api/v1/vms/{name}/undo-restore", Rule::Forbidden),
     ("get", "/api/v1/backups/{id}/directory", Rule::Forbidden),
     ("get", "/api/v1/backups/{id}/file", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/backups", Rule::Forbidden),

@@ -71,6 +71,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "node": "n1",
             "os": "other",
             "outside": "all",
+            "passive": false,
             "phase": "live",
             "pool": "default",
             "protected": false,

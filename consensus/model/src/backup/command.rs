@@ -7,6 +7,7 @@ use crate::{
     digest::Sha256,
     ids::{NodeId, VmId},
     name::{TargetName, VmName},
+    replica::Replica,
     size::ByteSize,
     storage::ScheduleTarget,
     time::Timestamp,
@@ -77,6 +78,8 @@ pub enum BackupCommand {
     ChangeAlerts(Vec<AlertChange>),
     /// Records who has asked for a backup that is complete; changes nothing else. Since feature level 5.
     Requested(Sha256),
+    /// Since feature level 5.
+    UndoRestore(UndoRestore),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,11 +99,23 @@ pub struct RestoreVm {
     pub replaces: Option<Replaced>,
 }
 
-/// A VM that is stopped and renamed, and gives its labels and schedules to a restored one.
+/// A VM that is stopped and renamed, and gives its place to a restored one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
     pub vm: VmId,
     pub name: VmName,
+    /// The replica of the restored VM, which it gets if that still fits. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<Replica>,
+}
+
+/// A restored VM and the one that it has replaced change places again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoRestore {
+    pub restored: VmId,
+    pub replaced: VmId,
+    /// Whether the VM that comes back stays stopped, even if the restored one runs.
+    pub stopped: bool,
 }
 
 impl BackupCommand {
@@ -123,6 +138,7 @@ impl BackupCommand {
             Self::Release { .. } => "release_prune",
             Self::Read(_) => "read_backup",
             Self::Restore(_) => "restore_backup",
+            Self::UndoRestore(_) => "undo_restore",
             Self::Keep(_) => "keep_backup",
             Self::BeginHistory(..) => "begin_history",
             Self::ChangeAlerts(_) => "change_alerts",

@@ -39,7 +39,7 @@ const NEAR: [([u8; 4], u8); 9] = [
 pub struct Policy {
     /// The VMs that have a barrier.
     pub guests: BTreeMap<Ipv4Addr, Guest>,
-    /// The VMs of each list of labels in the rules, by its text.
+    /// The VMs of each list of labels in the rules, by its text. That of a source begins with `from`, and it has no passive VMs.
     pub selections: BTreeMap<String, Addresses>,
     pub barriers: Vec<Barrier>,
 }
@@ -61,6 +61,8 @@ pub struct Barrier {
 pub enum Reason {
     Isolated(String),
     Outside(Outside),
+    /// The cluster is a recovery drill.
+    Drill,
     Closed,
 }
 
@@ -98,12 +100,13 @@ impl Policy {
             vm.spec.labels.iter().for_each(|label| by_label.entry(label).or_default().push(*vm));
         }
         let mut selections = BTreeMap::new();
-        let mut select = |labels: &Labels| {
+        let mut select = |labels: &Labels, is_source: bool| {
             let lists = labels.iter().map(|label| by_label.get(&label).map_or(&[][..], Vec::as_slice));
             let having = lists.min_by_key(|list| list.len()).unwrap_or_default().iter();
-            let having = having.filter(|vm| vm.spec.labels.contains_all(labels)).map(|vm| vm.ip);
-            selections.entry(spelled(labels)).or_insert_with(|| having.collect::<Addresses>());
-            spelled(labels)
+            let having = having.filter(|vm| vm.spec.labels.contains_all(labels) && !(is_source && vm.spec.passive));
+            let key = if is_source { source_key(labels) } else { spelled(labels) };
+            selections.entry(key.clone()).or_insert_with(|| having.map(|vm| vm.ip).collect::<Addresses>());
+            key
         };
         let (mut allowed, mut keys) = (Vec::new(), Vec::new());
         for rule in rules {
@@ -111,10 +114,10 @@ impl Policy {
                 Rule::Isolate(key) => keys.push(key),
                 Rule::Allow(Allow { to, ports, from: source }) => {
                     let from = match source {
-                        Source::Labels(labels) => Ok(select(labels)),
+                        Source::Labels(labels) => Ok(select(labels, true)),
                         Source::Network(network) => Err(*network),
                     };
-                    allowed.push((source, Opening { to: select(to), ports: *ports, from }));
+                    allowed.push((source, Opening { to: select(to, false), ports: *ports, from }));
                 }
             }
         }
@@ -172,6 +175,11 @@ impl Policy {
         })
     }
 
+    /// The VMs that rules with these labels as their source admit.
+    pub fn sources(&self, labels: &Labels) -> Option<&Addresses> {
+        self.selections.get(&source_key(labels))
+    }
+
     /// Whether a VM accepts only what rules allow.
     pub fn is_closed(&self, vm: Ipv4Addr) -> bool {
         self.barriers.iter().any(|barrier| barrier.reason == Reason::Closed && barrier.between.has(vm))
@@ -192,6 +200,10 @@ impl Policy {
             has(&opening.to, to) && opening.from.as_ref().map_or_else(|net| net.contains(&from), |vms| has(vms, from))
         })
     }
+}
+
+fn source_key(labels: &Labels) -> String {
+    format!("from {}", spelled(labels))
 }
 
 fn near() -> impl Iterator<Item = Ipv4Net> {
@@ -235,7 +247,7 @@ impl Between {
 impl fmt::Display for Opening {
     /// The text of its rule.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let from = self.from.clone().unwrap_or_else(|network| network.to_string());
-        write!(f, "allow {} {} from {from}", self.to, self.ports)
+        let from = self.from.clone().unwrap_or_else(|network| format!("from {network}"));
+        write!(f, "allow {} {} {from}", self.to, self.ports)
     }
 }

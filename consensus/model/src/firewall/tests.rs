@@ -82,6 +82,20 @@ fn packet_needs_an_opening_in_each_barrier() {
 }
 
 #[test]
+fn passive_vm_is_closed_and_isolated_but_no_source() {
+    let mut vms = [(2, "app=db,team=a"), (3, "app=db,team=a"), (4, "app=db,team=b")]
+        .map(|(last, labels)| vm(last, labels, Outside::All));
+    vms[1].spec.passive = true;
+    let policy =
+        Policy::new(&[allow("app=db", "5432", "app=db"), vec![Rule::Isolate("team".into())]].concat(), &vms, &[]);
+    let decide = |from: usize, to: usize, port: &str| policy.decide(vms[from].ip, vms[to].ip, port.parse().unwrap());
+    assert!(matches!(decide(0, 1, "5432"), Decision::Passes(_)));
+    assert_eq!(decide(1, 0, "5432"), Decision::Refused(&Reason::Closed));
+    assert_eq!(decide(0, 1, "22"), Decision::Refused(&Reason::Closed));
+    assert_eq!(decide(2, 1, "5432"), Decision::Refused(&Reason::Isolated("team".into())));
+}
+
+#[test]
 fn ambiguous_sources_and_ports_are_refused() {
     let read = |text| Source::list(text).map(|all| Vec::from_iter(all.iter().map(Source::to_string)).join(" | "));
     assert_eq!(read("env=prod, 10.1.0.7/24,app=web,10.2.0.1").unwrap(), "app=web,env=prod | 10.1.0.0/24 | 10.2.0.1/32");

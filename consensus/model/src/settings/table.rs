@@ -91,6 +91,13 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::backup_without",
                     omitted: "waifud_model::settings::is_blank", since: $crate::level::FIFTH,
                 }
+                /// If true, its labels bring it no connections of a forward, and no rule admits it as a source. They still
+                /// close and isolate it. Copies, and VMs that a restore has replaced, begin like this.
+                passive {
+                    type: bool, json: bool, default: false, takes: AtOnce, scoped: Limited,
+                    missing: "waifud_model::settings::default::passive", omitted: "std::ops::Not::not",
+                    since: $crate::level::FIFTH,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {

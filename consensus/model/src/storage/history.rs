@@ -4,11 +4,11 @@ use super::Schedule;
 use crate::{
     backup::BackupSchedule,
     forward::Forward,
-    hardware::{DataDisk, Firmware},
+    hardware::{CardMacs, DataDisk, Firmware},
     host::DeviceSource,
     ids::{Generation, NodeId, SnapshotId, VmId},
     labels::Labels,
-    name::{DeviceName, DiskName, PoolName, VmName},
+    name::{DeviceName, DiskName, Names, PoolName, VmName},
     size::ByteSize,
     vm::{ImageRef, Mac, Vm, VmSpec},
 };
@@ -103,6 +103,23 @@ pub struct Identity {
     pub mac: Mac,
 }
 
+/// What a restore over a VM has taken from it, and undoing that gives back. Since feature level 5.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    /// The restored VM.
+    pub by: VmId,
+    pub identity: Identity,
+    pub macs: CardMacs,
+    pub devices: Names<DeviceName>,
+}
+
+impl Vm {
+    /// Set if a restore has replaced it, until a user takes it into service again.
+    pub fn replacement(&self) -> Option<&Replacement> {
+        self.history.replacement.as_deref().filter(|_| self.spec.passive)
+    }
+}
+
 /// What a deletion takes from a VM besides its record, and undoing it brings back. Since feature level 3.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
@@ -144,6 +161,9 @@ pub struct DiskHistory {
     /// Set while the VM is being deleted, and in the record that its owner keeps afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion: Option<Box<Deletion>>,
+    /// See [`Vm::replacement`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<Box<Replacement>>,
 }
 
 impl DiskHistory {

@@ -56,6 +56,8 @@ impl ScheduleTarget {
     pub fn includes(&self, vm: &Vm) -> bool {
         match self {
             Self::Vm(id) => *id == vm.id,
+            // A replaced VM keeps its labels only for the firewall. Their schedules would expire its snapshots.
+            Self::Labels(labels) if vm.replacement().is_some() => labels.is_empty(),
             Self::Labels(labels) => vm.spec.labels.contains_all(labels),
         }
     }

@@ -1,17 +1,17 @@
-//! Commands that record, check, delete and restore backups.
+//! Commands that record, check and delete backups.
 
 use super::{
     super::{
         events::Changes,
-        rows::{self, Word as _, named},
-        rules::{backups as rules, vms::Edit},
+        rows::{self, named},
+        rules::backups as rules,
         stop::Stop,
     },
-    Work, backup_settings as settings, changes, forwards, power,
-    vms::{self, subject},
+    Work, backup_settings as settings, restores,
+    vms::subject,
 };
 use waifud_model::{
-    backup::{Backup, BackupCommand, Damage, FailedBackup, RestoreVm, Verdict, short_id},
+    backup::{Backup, BackupCommand, Damage, FailedBackup, Verdict, short_id},
     command::Reply,
     digest::Sha256,
     event::{EventKind, Subject},
@@ -68,7 +68,8 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
                 Changes::none().set("backup", format_args!("{}: made on request", event_text(&backup))),
             )
         }
-        BackupCommand::Restore(request) => restore(work, request),
+        BackupCommand::Restore(request) => restores::restore(work, request),
+        BackupCommand::UndoRestore(undo) => restores::undo(work, *undo),
         BackupCommand::ChangeAlerts(changes) => settings::change_alerts(work, changes),
         BackupCommand::BeginHistory(history, at) => settings::begin_history(work, *history, *at),
         BackupCommand::Keep(id) => {
@@ -205,33 +206,4 @@ fn release(work: &mut Work<'_>, name: &TargetName, problem: Option<&str>) -> Res
     let changes = Changes::none().set("prune", if problem.is_some() { "failed" } else { "done" });
     named::put(work.db, &target)?;
     settings::event(work, name, changes)
-}
-
-fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
-    work.caller.at_least(Role::Operator)?;
-    let rules::Restoration { mut new, old } = rules::may_restore(work.view, request, work.now)?;
-    let mut inherited = Vec::new();
-    if let Some(Edit { before, mut after }) = old {
-        inherited = forwards::take(work, before.id)?;
-        after.power_at = power::power_time(work, &before, None);
-        super::migrations::undo(work, &mut after, "a backup was restored in its place")?;
-        new.moves.home = after.moves.home.take().filter(|home| home.node != new.node);
-        let changes = Changes::none()
-            .diff("name", &before.name, &after.name)
-            .diff("desired", &before.desired.word(), &after.desired.word())
-            .diff("ip", &before.ip, &after.ip)
-            .diff("mac", &before.mac, &after.mac)
-            .labels(&before.spec.labels, &after.spec.labels)
-            .set("replaced_by", new.id);
-        vms::hand_over_schedules(work, &before, Some(new.id))?;
-        vms::free_name(work, &after.name)?;
-        changes::write(work, Edit { before, after }, changes)?;
-    }
-    // The fate of this VM decides from now on whether the guest of these backups was deleted or is lost.
-    for mut backup in work.view.backups_of(Some(new.guest_id()))?.into_iter().filter(|_| work.level >= level::THIRD) {
-        backup.of.iter_mut().for_each(|of| of.vm = new.id);
-        rows::backup::put(work.db, &backup)?;
-    }
-    let reply = vms::insert(work, new, Changes::none().set("restored", short_id(request.backup)))?;
-    forwards::give(work, &inherited, request.create.id).map(|()| reply)
 }

@@ -24,6 +24,7 @@ mod power;
 mod reboots;
 mod replicas;
 mod reports;
+mod restores;
 mod sessions;
 mod sso;
 mod storage;

@@ -1,6 +1,6 @@
 //! Rules for backups, their targets, and restored VMs.
 
-use super::{super::view::View, RuleError, bad, imports, nodes, vms};
+use super::{super::view::View, RuleError, bad, imports, nodes, restores, vms};
 use std::net::Ipv4Addr;
 use waifud_model::{
     backup::{self, Backup, RestoreVm, Target},
@@ -108,7 +108,12 @@ pub(in crate::state) fn may_restore(
     // The checks for a new VM must not see what the replaced one gives up. They check its new name instead.
     let mut probe = CreateVm { name: replaces.name.clone(), ..create.clone() };
     let mut after = Vm { name: replaces.name.clone(), desired: Desired::Stopped, grace: Some(0), ..before.clone() };
-    after.spec.labels = Labels::default();
+    let is_fifth = view.level()? >= level::FIFTH;
+    if is_fifth {
+        restores::set_aside(&mut after, create.id);
+    } else {
+        after.spec.labels = Labels::default();
+    }
     after.spec.spread.clear();
     if create.spec.hardware.macs.chosen().all(|mac| before.spec.hardware.macs.chosen().any(|old| old == mac)) {
         probe.spec.hardware.macs = CardMacs::default();
@@ -133,6 +138,9 @@ pub(in crate::state) fn may_restore(
         if new.spec.outside < before.spec.outside {
             bad("outside", "the VM to replace has changed meanwhile; restore it again")?;
         }
+    }
+    if is_fifth {
+        restores::inherit_protection(view, &before, &mut new, replaces.replica.as_ref())?;
     }
     let wanted = create.past.as_ref().and_then(|past| past.history.identity);
     if let Some(identity) = wanted.filter(|identity| identity.mac == before.mac) {

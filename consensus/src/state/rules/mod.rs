@@ -25,6 +25,7 @@ pub(super) mod permissions;
 pub(super) mod power;
 pub(super) mod replicas;
 pub(super) mod reports;
+pub(super) mod restores;
 pub(super) mod scope;
 pub(super) mod sessions;
 mod specification;

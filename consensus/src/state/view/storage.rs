@@ -73,6 +73,7 @@ impl View<'_> {
             vm = Vm { ip: here.ip, mac: here.mac, ..vm };
             vm.history.identity = here.history.identity;
             vm.spec.labels = here.spec.labels.clone();
+            vm.spec.passive = here.spec.passive;
             // It must give up its name in any case, for the VM that has replaced it.
             vm.name = self.adopted_name(&here.name, vm.id)?.unwrap_or(vm.name);
         }

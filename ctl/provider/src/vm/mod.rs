@@ -155,7 +155,7 @@ async fn confirm_end(job: &Job, name: &VmName, id: &str, has_successor: bool) ->
             "is neither recorded nor deleted in the cluster",
             format!("If an older state was put back, let all nodes rejoin, then run: waifuctl adopt {name}"),
         ),
-        // A replaced VM loses its labels.
+        // Before feature level 5, a replaced VM loses its labels.
         false if has_successor => return Ok(()),
         false => {
             ("is not in the scope of this token", "Have its labels put back, or use a token that sees it.".to_owned())

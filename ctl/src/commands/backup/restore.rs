@@ -1,4 +1,4 @@
-//! `backup restore`: restores one VM, or all that are lost.
+//! `backup restore`: restores one VM or all that are lost, or undoes a restore.
 
 use super::{choice::Choice, end, follow, label};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     wait::{self, Goal},
 };
 use waifud_api::{
-    backup::{Backup, RestoreQuery, Restored},
+    backup::{Backup, RestoreQuery, Restored, UndoRestoreQuery},
     exit::Exit,
     filter::Filter,
     vm::Vm,
@@ -21,7 +21,7 @@ use waifud_model::name::{NodeName, PoolName, VmName};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The backup: VM for its newest one; VM@WHEN with a time, an age such as 2d, or an id; or an id alone
-    #[arg(required_unless_present = "lost", value_name = "VM[@WHEN]", add = complete::vms())]
+    #[arg(required_unless_present_any = ["lost", "undo"], value_name = "VM[@WHEN]", add = complete::vms())]
     backup: Option<Choice>,
     /// Restore it beside the present VM, as a copy with this name
     #[arg(long = "as", value_name = "NEW")]
@@ -29,6 +29,9 @@ pub(crate) struct Args {
     /// Restore all VMs whose node is silent, that have failed, or that the cluster does not have
     #[arg(long, conflicts_with_all = ["backup", "to"])]
     lost: bool,
+    /// Bring back the VM that a restore has replaced with this one
+    #[arg(long, value_name = "VM", conflicts_with_all = ["backup", "to", "lost", "node", "pool"], add = complete::vms())]
+    undo: Option<VmName>,
     /// Only the lost VMs of this node
     #[arg(long, value_name = "NODE", requires = "lost", add = complete::nodes())]
     from_node: Option<NodeName>,
@@ -48,6 +51,9 @@ pub(crate) struct Args {
 
 pub(super) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     let Args { backup, to, from_node, node, pool, no_start, dry_run, .. } = args;
+    if let Some(name) = args.undo {
+        return undo(context, &name, no_start, dry_run).await;
+    }
     let query = RestoreQuery { over: to.is_none(), to, node, pool, stopped: no_start, dry_run: false };
     let Some(choice) = backup else { return lost(context, from_node, &query, dry_run).await };
     let backup = choice.find(context).await?;
@@ -105,9 +111,35 @@ async fn restore(context: &Context, backup: &Backup, query: &RestoreQuery, shown
     phase.done(&format!("{} is restored", vm.name), &format!("{} on {}", address::of(&vm), vm.node));
     reach::explain(context, &vm).await;
     if let Some(old) = replaced {
+        if context.client.vm(&old).await.is_ok_and(|old| old.value.passive) {
+            context.hint(&format!("to go back: waifuctl backup restore --undo {}", vm.name));
+        }
         context.hint(&format!("when you no longer need the previous disks: waifuctl delete {old}"));
     }
     Ok(vm)
+}
+
+async fn undo(context: &Context, name: &VmName, stopped: bool, dry_run: bool) -> Result<(), Failure> {
+    // By its id, so that the answer to the question cannot hit another VM, and a repeated request undoes no further restore.
+    let restored = context.value(context.client.vm(name).await?).id.into();
+    let ask = async |dry_run| context.client.undo_restore(&restored, UndoRestoreQuery { stopped, dry_run }).await;
+    let plan = context.value(ask(true).await?);
+    plan.notes.iter().for_each(|note| context.hint(note));
+    if dry_run {
+        return Ok(());
+    }
+    confirm::agree(context, &format!("Undo the restore? The present {name} is switched off; it keeps its disks."))
+        .await?;
+    let phase = context.progress.phase(&format!("undoing the restore of {name}"));
+    let Restored { mut vm, replaced, .. } = context.value(ask(false).await?);
+    if context.wait {
+        vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
+    }
+    phase.done(&format!("{} is back", vm.name), &format!("{} on {}", address::of(&vm), vm.node));
+    if let Some(undone) = replaced {
+        context.hint(&format!("when you no longer need the restored disks: waifuctl delete {undone}"));
+    }
+    if context.out.has_format() { context.out.one(&vm, |style| details(&vm, style)) } else { Ok(()) }
 }
 
 async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, dry_run: bool) -> Result<(), Failure> {

@@ -213,6 +213,7 @@ fn vm_details_and_yaml() {
           autostart: true
           failover: manual
           outside: all
+          passive: false
           firmware: bios
           cpu_model: host
           pool: default

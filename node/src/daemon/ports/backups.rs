@@ -35,11 +35,12 @@ const ROOM_WITHIN: Duration = Duration::from_millis(300);
 pub(crate) struct NodeBackups {
     started: Arc<SetOnce<Arc<Backups>>>,
     pub(crate) repositories: Arc<dyn Repositories>,
+    is_drill: bool,
 }
 
 impl NodeBackups {
-    pub(crate) fn new(repositories: Arc<dyn Repositories>) -> Self {
-        Self { started: Arc::default(), repositories }
+    pub(crate) fn new(repositories: Arc<dyn Repositories>, is_drill: bool) -> Self {
+        Self { started: Arc::default(), repositories, is_drill }
     }
 
     /// Returns the upkeep, which never ends.
@@ -95,7 +96,7 @@ impl ports::Backups for NodeBackups {
     }
 
     fn is_drill(&self) -> bool {
-        self.started.get().is_some_and(|backups| backups.is_drill())
+        self.is_drill
     }
 
     async fn sync(&self, target: &Target) -> Result<(), BackupsError> {

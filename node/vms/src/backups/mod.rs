@@ -177,10 +177,6 @@ impl Backups {
             .ok_or_else(|| Error::NoTarget(name.clone()))
     }
 
-    pub const fn is_drill(&self) -> bool {
-        self.node.is_drill
-    }
-
     fn may_write(&self, target: &Target) -> Result<()> {
         match target.read_only {
             true => Err(Error::ReadOnly(target.name.clone())),

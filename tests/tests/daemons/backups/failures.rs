@@ -178,7 +178,7 @@ async fn interrupted_backups_and_restores_leave_nothing_behind() -> Result<()> {
     wait("a leader", async || attempt(&cluster, "backup restore db --dry-run").ok()?.0.then_some(())).await?;
     ctl(&cluster, "backup restore db -N n3 --yes")?;
     check_content(&cluster, &targets, 3, "db").await?;
-    assert_eq!(ctl(&cluster, "list -l env=prod -o name")?, "db\n");
+    assert_eq!(ctl(&cluster, "list -l env=prod -o name")?, "db\ndb-old\n");
     cluster.boot(2)?;
     shows(&cluster, "snapshot list db-old -o name", "meanwhile").await
 }

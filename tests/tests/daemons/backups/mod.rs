@@ -1,6 +1,7 @@
 //! Backups of a VM that is off, with real disks, real targets and stock restic.
 
 mod changes;
+mod copies;
 mod exports;
 mod failures;
 mod mixed;

@@ -78,6 +78,15 @@ async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) ->
     assert_eq!(all.iter().filter(|backup| backup.foreign).count(), 1, "only that of the other new history: {all:?}");
     let output = cluster.waifuctl(2, &["backup", "create", "--cluster"])?;
     ensure!(!output.status.success() && String::from_utf8(output.stderr)?.contains("recovery drill"));
+    let said = |words: &[&str]| {
+        let output = cluster.waifuctl(2, words)?;
+        anyhow::Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+    };
+    assert!(said(&["notify", "test"])?.contains("sends no notifications"));
+    for to in ["9.9.9.9", "192.0.2.200", "10.76.255.255", "10.78.0.0"] {
+        assert!(said(&["net", "check", "db", to, "25"])?.contains("reach only each other"), "{to}");
+    }
+    assert!(said(&["net", "check", "db", "swap", "25"])?.contains("no rule is in its way"));
 
     cluster.daemon(2).terminate(SOON)?;
     fs::remove_file(cluster.host(2).path("/var/lib/waifud/cluster/drill"))?;

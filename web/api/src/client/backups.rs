@@ -11,7 +11,7 @@ use super::{
 use crate::{
     backup::{
         Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget, BackupTargetSet,
-        BackupsQuery, NotifySettings, RecoverySheet, RestoreQuery, Restored, VerifyQuery,
+        BackupsQuery, NotifySettings, RecoverySheet, RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
     },
     paths,
 };
@@ -49,6 +49,11 @@ impl Client {
     /// Restores a backup as a new VM.
     pub async fn restore_backup(&self, id: Sha256, query: &RestoreQuery) -> Result<Answer<Restored>, ClientError> {
         self.post_job(with_fields(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
+    }
+
+    /// Brings back the VM that a restored one has replaced.
+    pub async fn undo_restore(&self, vm: &VmName, query: UndoRestoreQuery) -> Result<Answer<Restored>, ClientError> {
+        self.post_job(with_fields(&paths::vm(paths::VM_UNDO_RESTORE, vm), &query)).await
     }
 
     pub async fn delete_backup(&self, id: Sha256) -> Result<Answer<()>, ClientError> {

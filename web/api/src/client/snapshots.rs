@@ -54,11 +54,12 @@ impl Client {
 
     /// Creates a VM with copies of another one's disks, however long that takes.
     pub async fn copy_vm(&self, vm: &VmName, copy: &CopyQuery) -> Result<Answer<Vm>, ClientError> {
-        let query = vec![
+        let mut query = vec![
             ("to", copy.to.to_string()),
             ("stopped", copy.stopped.to_string()),
             ("dry_run", copy.dry_run.to_string()),
         ];
+        query.extend(copy.active.then(|| ("active", true.to_string())));
         self.post_job(with_snapshot(&paths::vm(paths::VM_COPY, vm), query, copy.snapshot.as_ref())).await
     }
 

@@ -29,6 +29,9 @@ export const GROUPS = {
       "Rules of the firewall can still let it reach VMs. A VM with a card on a bridge cannot be limited.",
       () => oneOf(Object.keys(OUTSIDE), OUTSIDE),
     ],
+    passive: [
+      "No forward leads to it and no rule admits it by its labels. They still close it. Copies begin like this.",
+    ],
   },
   "Starting and failover": {
     autostart: [""],

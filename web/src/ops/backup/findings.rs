@@ -38,7 +38,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
             "to keep this cluster in place of its original: rm /var/lib/waifud/cluster/drill; systemctl restart waifud";
         found.push(warning(
             "this cluster is a recovery drill".to_owned(),
-            "it makes no backups, does not use Ceph, and the other nodes refuse it",
+            "it makes no backups, does not use Ceph, its guests reach only each other, and the other nodes refuse it",
             remedy,
         ));
     }

@@ -1,23 +1,30 @@
 //! Finds a node for a VM from a backup. If no node can take it as it was, it gives up what ties it to its old node.
 
-use crate::{app::App, ops::place, problem::Failure};
+use crate::{
+    app::App,
+    ops::{place, replica, vm_change::owner_name},
+    problem::Failure,
+};
 use waifud_control::{
     error::ControlError,
     placement::{
         candidates::{self, Need},
         planned::Planned,
     },
+    ports::draw,
 };
 use waifud_model::{
     failover::{FailoverPolicy, NODES_MIN},
     hardware::CardMacs,
-    ids::VmId,
+    ids::{TaskId, VmId},
+    level,
     name::{NodeName, PoolName},
     node::Arch,
     placement::{Decision, Request},
+    replica::Replica,
     size::ByteSize,
     storage::ZFS_BLOCK,
-    vm::VmSpec,
+    vm::{Vm, VmSpec},
 };
 
 /// Where a VM may go.
@@ -58,6 +65,27 @@ const DEVICES: Concession = (
     |spec| spec.hardware.devices = Default::default(),
     "it has no devices, because no node had its own free; add them with waifuctl set --device",
 );
+
+/// Takes away what leads past the firewall.
+pub(super) fn disconnect(spec: &mut VmSpec) {
+    for (give_up, _) in [BRIDGES, DEVICES] {
+        give_up(spec);
+    }
+}
+
+/// The possible replicas of a restored VM whose predecessor has one, the best first. Placement chooses only living nodes. The
+/// last two may be silent, and get their copy when they are back, as after a failover.
+pub(super) async fn replicas(app: &App, old: &Vm, new: &Vm, planned: &Planned) -> Result<Vec<Replica>, Failure> {
+    let is_possible = app.consensus.check_level(level::FIFTH).is_ok() && !app.backups.is_drill();
+    let Some(had) = old.moves.replica.as_ref().filter(|_| is_possible) else { return Ok(Vec::new()) };
+    let mut nodes = Vec::new();
+    for wish in [Some(had.name.clone()), None] {
+        nodes.extend(replica::choose(app, new, wish, planned).await.ok());
+    }
+    nodes.extend([(had.node, had.name.clone()), (old.node, owner_name(app, old).await?)]);
+    let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
+    Ok(nodes.into_iter().map(|(node, name)| Replica { id, node, name, every: had.every, comparisons: 0 }).collect())
+}
 
 fn set_pool(spec: &mut VmSpec, pool: &PoolName) {
     if spec.disks().any(|(old, _)| old != pool) {

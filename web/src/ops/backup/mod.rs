@@ -5,6 +5,7 @@ pub(crate) mod findings;
 mod fit;
 pub(crate) mod restore;
 pub(crate) mod settings;
+pub(crate) mod undo;
 
 use super::vm_change::about;
 use crate::{app::App, caller::Caller, problem::Failure, request::lookup::look_up, view};

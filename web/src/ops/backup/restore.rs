@@ -7,7 +7,7 @@ use crate::{
     app::App,
     ops::{
         vm_change::{about, owner_name, shown},
-        vm_with_disks,
+        vm_copy, vm_with_disks,
     },
     problem::Failure,
 };
@@ -25,7 +25,6 @@ use waifud_control::{
 use waifud_model::{
     backup::{Backup, BackupCommand, Replaced, RestoreVm, short_id},
     command::{Command, CreateVm, PreservedState},
-    firewall::Outside,
     hardware::CardMacs,
     ids::{Generation, VmId},
     level,
@@ -36,7 +35,7 @@ use waifud_model::{
     settings,
     storage::{DiskHistory, Identity},
     template::TemplateVersion,
-    vm::{Desired, Phase, Vm},
+    vm::{Desired, Phase, Vm, VmSpec},
 };
 use waifud_tasks::{Kind, Object};
 
@@ -59,7 +58,7 @@ struct Surroundings {
     /// The VM with that name, and the name that it would get.
     holder: Option<(Vm, VmName)>,
     /// That of the VM which has the backup's guest now.
-    outside: Outside,
+    present: Option<VmSpec>,
     has_cd: bool,
     version: Option<TemplateVersion>,
 }
@@ -68,7 +67,7 @@ impl Surroundings {
     /// Without `to`, the VM gets the name that its guest has now, or had last.
     fn read(view: &View<'_>, was: &Vm, to: Option<VmName>) -> Result<Self, ReadError> {
         let present = waifud_control::view::backup::guests(view)?.remove(&was.guest_id());
-        let (renamed, outside) = present.map(|vm| (vm.last_name().clone(), vm.spec.outside)).unzip();
+        let (renamed, present) = present.map(|vm| (vm.last_name().clone(), vm.spec)).unzip();
         let name = to
             .or(renamed)
             .or(waifud_control::view::backup::renamed_to(view, was.id)?)
@@ -77,7 +76,7 @@ impl Surroundings {
         let holder = holder.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
         let cd = was.spec.hardware.cd.as_ref().map(|cd| view.template_version(&cd.template, cd.version)).transpose()?;
         let version = view.template_version(&was.spec.image.template, was.spec.image.version)?;
-        Ok(Self { name, holder, outside: outside.unwrap_or_default(), has_cd: cd.flatten().is_some(), version })
+        Ok(Self { name, holder, present, has_cd: cd.flatten().is_some(), version })
     }
 }
 
@@ -107,7 +106,7 @@ pub(crate) async fn plan(
     app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let (was, arch) = app.backups.describe(&backup).await?;
     let (original, to) = (was.clone(), query.to.clone());
-    let Surroundings { name, holder, outside, has_cd, version } =
+    let Surroundings { name, holder, present, has_cd, version } =
         app.consensus.read(move |view| Surroundings::read(view, &original, to)).await?;
     let holder = holder.filter(|_| query.over);
     let mut notes = Vec::from_iter(
@@ -119,10 +118,15 @@ pub(crate) async fn plan(
     if !has_cd && spec.hardware.cd.take().is_some() {
         notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
     }
+    let outside = present.as_ref().map(|present| present.outside).unwrap_or_default();
     spec.outside = spec.outside.max(outside);
     if !spec.outside.is_all() && !std::mem::take(&mut spec.hardware.bridges).is_empty() {
         (spec.hardware.macs, spec.hardware.vlans) = Default::default();
         notes.push(format!("it has no card in the LAN, because the present VM has --outside {outside}"));
+    }
+    if app.backups.is_drill() && !(spec.hardware.bridges.is_empty() && spec.hardware.devices.is_empty()) {
+        fit::disconnect(&mut spec);
+        notes.push("it has no card in the LAN and no devices, because this is a recovery drill".to_owned());
     }
     // Drivers are only needed for the installation.
     spec.hardware.drivers_cd = None;
@@ -156,6 +160,11 @@ pub(crate) async fn plan(
         wishes.preferred = Some(owner_name(app, old).await?);
     }
     if query.to.is_some() {
+        // Labels are rights, which may have been withdrawn or narrowed since the backup.
+        if let Some(present) = present {
+            (spec.labels, spec.spread) = (present.labels, present.spread);
+        }
+        spec.passive = vm_copy::is_passive(app, &spec);
         spec.protected = false;
         spec.hardware.imported = None;
         spec.hardware.macs = CardMacs::default();
@@ -166,12 +175,9 @@ pub(crate) async fn plan(
             notes.push("it has no network-config, because that of the original may name its addresses".to_owned());
         }
     }
-    let failover = spec.failover;
+    let failover = holder.as_ref().map_or(spec.failover, |(old, _)| old.spec.failover);
     let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
     notes.extend(decision.notes.iter().cloned());
-    if spec.failover != failover {
-        notes.push("it has no automatic failover, because it is in other pools or the cluster is too small".to_owned());
-    }
     let create = CreateVm {
         beside_at_most: None,
         forwards: Vec::new(),
@@ -184,12 +190,25 @@ pub(crate) async fn plan(
         desired: if wishes.starts { Desired::Running } else { Desired::Stopped },
         past: query.to.is_none().then(|| identity_of(&was)),
     };
-    let replaces = holder.as_ref().map(|(old, name)| Replaced { vm: old.id, name: name.clone() });
-    let command = RestoreVm { backup: backup.id, create, replaces };
-    let tried = command.clone();
-    let needed = settings::level_of(&command.create.spec).max(level::SECOND);
-    let vm = propose::dry_run(&app.consensus, &Scope::default(), needed, move |view| view.try_restore_backup(&tried))
-        .await?;
+    let replaces = holder.as_ref().map(|(old, name)| Replaced { vm: old.id, name: name.clone(), replica: None });
+    let mut command = RestoreVm { backup: backup.id, create, replaces };
+    let mut vm = try_out(app, &command).await?;
+    if let Some((old, _)) = &holder {
+        for replica in fit::replicas(app, old, &vm, planned).await? {
+            command.replaces.iter_mut().for_each(|replaced| replaced.replica = Some(replica.clone()));
+            vm = try_out(app, &command).await?;
+            if vm.moves.replica.is_some() {
+                planned.allocate(replica.node, &vm.spec, wishes.starts, 1);
+                break;
+            }
+        }
+    }
+    if vm.spec.failover.is_manual() && !failover.is_manual() {
+        notes.push(
+            "it has no automatic failover, because its pools, its devices or the cluster's size allow none".to_owned(),
+        );
+    }
+    notes.extend(vm_copy::passive_note(&vm));
     if vm.history.identity.is_none() {
         let why = if query.to.is_some() { "it is a copy" } else { "another VM has its MAC address now" };
         notes.push(format!(
@@ -207,7 +226,7 @@ pub(crate) async fn plan(
         notes.extend(crate::ops::forward::joined_by(app, &vm).await?);
         let rules = app.consensus.read(|view| view.net_rules()).await?;
         if !rules.is_empty() && !rules.iter().any(|rule| rule.guards(&vm.spec.labels)) {
-            notes.push("it has the labels of the backup, with which no rule closes or isolates it".to_owned());
+            notes.push("no rule closes or isolates it".to_owned());
         }
     }
     let moves = holder.as_ref().is_none_or(|(old, _)| old.node != vm.node);
@@ -237,10 +256,14 @@ pub(crate) async fn plan(
             ));
         }
         if let Some(Replica { name: node, .. }) = &old.moves.replica {
+            let its_own = match &vm.moves.replica {
+                Some(new) => format!("gets a new one on {}", new.name),
+                None => format!("has none until: waifuctl replicate {}", old.name),
+            };
             notes.push(format!(
                 "the replica on {node} stays with {renamed}; it may be newer: waifuctl failover {} --dry-run. \
-                 The restored VM has none until: waifuctl replicate {}",
-                old.id, old.name
+                 The restored VM {its_own}",
+                old.id
             ));
         }
         let power = match old.desired {
@@ -249,14 +272,27 @@ pub(crate) async fn plan(
             _ if moves => "it is cut off the network, and switched off when its libvirt is back; ",
             _ => "it runs until its libvirt is back, and ",
         };
-        notes.push(format!(
-            "{renamed} keeps the snapshots; {power}its labels, forwards and schedules go to the restored VM"
-        ));
-        notes.extend(crate::ops::firewall::losses(app, &renamed, &old.spec, &Default::default(), false).await?);
+        if app.consensus.check_level(level::FIFTH).is_ok() {
+            notes.push(format!(
+                "{renamed} keeps the snapshots, and stays as closed as it is; {power}its forwards, its schedules and \
+                 the rights of its labels go to the restored VM"
+            ));
+        } else {
+            notes.push(format!(
+                "{renamed} keeps the snapshots; {power}its labels, forwards and schedules go to the restored VM"
+            ));
+            notes.extend(crate::ops::firewall::losses(app, &renamed, &old.spec, &Default::default(), false).await?);
+        }
         notes.extend(old.expiry.map(|_| format!("{renamed} still expires, but the restored VM does not")));
     }
     planned.create(vm.node, &vm.spec, wishes.starts);
     Ok(Plan { backup, command, vm, node: decision.name, notes })
+}
+
+async fn try_out(app: &App, command: &RestoreVm) -> Result<Vm, Failure> {
+    let tried = command.clone();
+    let needed = settings::level_of(&command.create.spec).max(level::SECOND);
+    Ok(propose::dry_run(&app.consensus, &Scope::default(), needed, move |view| view.try_restore_backup(&tried)).await?)
 }
 
 /// True if there are laptops, and no living node has the VM's address in its subnet. Such a node would pass their packets on.

@@ -200,6 +200,10 @@ pub(crate) async fn set_notify(app: &App, author: &Author, request: NotifySettin
 }
 
 pub(crate) async fn test_notify(app: &App) -> Result<Done<()>, Failure> {
+    if app.backups.is_drill() {
+        let why = "this cluster is a recovery drill, so it sends no notifications";
+        return Err(BackupsError::Invalid(why.to_owned()).into());
+    }
     let notify = app.consensus.read(|view| view.notify()).await?;
     if !notify.reaches_anyone() && notify.heartbeat.is_none() {
         return Err(BackupsError::Missing(

@@ -226,7 +226,7 @@ impl User {
                 let keep = schedule["keep"].as_str().and_then(|keep| keep.strip_suffix('h')?.parse().ok());
                 let is_own = schedule["vm"] == vm.name.as_str();
                 rules[0][kind] = rules[0][kind].max(keep.filter(|_| is_own));
-                let covers = is_own || (schedule["vm"].is_null() && !vm.labels.is_empty());
+                let covers = is_own || (schedule["vm"].is_null() && !vm.labels.is_empty() && !vm.passive);
                 rules[1][kind] = rules[1][kind].max(keep.filter(|_| covers));
             }
         }

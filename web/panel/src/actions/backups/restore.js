@@ -13,7 +13,7 @@ const post = (backup, options) => send("POST", `/backups/${backup.id}/restore${q
 
 /** @param {Api.Backup} backup @param {Record<string, string>} options @param {Api.Restored} plan */
 function askToConfirm(backup, options, { vm, replaced, notes }) {
-  const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks and snapshots. Its labels and its address pass to the restored VM, which has nothing that was written after the backup.`;
+  const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks and snapshots. Its address and its forwards pass to the restored VM, which has nothing that was written after the backup.`;
   /** @type {[Cell, Cell][]} */
   const lines = [
     ["Backup", `${shortId(backup)}, made ${madeAt(backup, store.now)}`],
@@ -62,5 +62,19 @@ export function askToRestore(backup) {
       const chosen = restoreQuery(values);
       askToConfirm(backup, chosen, await post(backup, { ...chosen, dry_run: "true" }));
     },
+  });
+}
+
+/** Brings back the VM that a restored one has replaced. @param {Vm} vm */
+export async function askToUndoRestore(vm) {
+  /** @type {(options: Record<string, string>) => Promise<Api.Restored>} */
+  const undo = (options) => send("POST", `/vms/${vm.id}/undo-restore${query(options)}`);
+  const { notes } = await undo({ dry_run: "true" });
+  ask({
+    title: `Undo the restore of ${vm.name}?`,
+    text: [`The present ${vm.name} is switched off.`, ...notes.map(sentence)].join(" "),
+    submit: "Undo the restore",
+    risk: true,
+    run: async () => putVm((await undo({})).vm),
   });
 }

@@ -1,6 +1,8 @@
 // The backups of a VM, its last result, and the schedules that apply to it.
 import { backUp } from "../../actions/backups/create.js";
 import { backupActions } from "../../actions/backups/one.js";
+import { askToUndoRestore } from "../../actions/backups/restore.js";
+import { whyNot } from "../../actions/backups/rights-and-fields.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
 import { whyNotAtOwner } from "../../actions/vms.js";
 import { query } from "../../logic/addresses.js";
@@ -48,6 +50,10 @@ export function backupsTab(vm) {
       status,
       summary: () => summary(status()),
       create: () => backUp(vm(), targets.value, whyNotAtOwner(vm())),
+      // A replaced VM has the id of its successor as that of its guest.
+      hasReplaced: () =>
+        store.vms.some(({ id, passive, guest_id }) => passive && guest_id === vm().id && id !== guest_id),
+      undo: () => ({ label: "Undo the restore…", reason: whyNot("operator"), run: () => askToUndoRestore(vm()) }),
       schedule: () => addSchedule(targets.value, vm()),
       list: backupTable({ rows: () => backups.value, actions: backupActions, empty: "This VM has no backups." }),
       scheduleList: scheduleTable(() => schedules.value?.filter((schedule) => covers(schedule, vm()))),

@@ -49,17 +49,28 @@ export async function askToCopy(vm, snapshot) {
   /** @type {Api.Forward[]} */
   const forwards = hasClusterCard(vm) ? await read(`/net/forwards${query({ vm: vm.name })}`) : [];
   const joined = forwards.flatMap(({ labels, opening }) => (labels ? [opening] : [])).join(", ");
-  const note = joined && ` It keeps the labels, so it also gets connections to ${joined}.`;
+  const isPassive = store.settings.some(({ name }) => name === "passive") && Object.keys(vm.labels).length > 0;
+  const note =
+    joined &&
+    ` ${isPassive ? "If you make it active," : "It keeps the labels, so"} it also gets connections to ${joined}.`;
+  /** @type {Field} */
+  const active = {
+    name: "active",
+    kind: "check",
+    label: "Make it active: forwards and rules treat it like the original",
+  };
   ask({
     title: snapshot ? `Copy the snapshot ${snapshot}` : `Copy ${vm.name}`,
     text: `The new VM gets copies of all disks and settings, and runs on ${vm.node}.${note}`,
     fields: [
       { name: "to", label: "Name of the new VM", value: `${vm.name}-copy`, required: true },
       { name: "stopped", kind: "check", label: "Leave it stopped" },
+      ...(isPassive ? [active] : []),
     ],
     submit: "Copy",
-    async run({ to, stopped }) {
-      putVm(await send("POST", `/vms/${vm.id}/copy${query({ to, snapshot, stopped: stopped && "true" })}`));
+    async run({ to, stopped, active }) {
+      const options = { to, snapshot, stopped: stopped && "true", active: active && "true" };
+      putVm(await send("POST", `/vms/${vm.id}/copy${query(options)}`));
       go(`/vms/${to}`);
     },
   });
