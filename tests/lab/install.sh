@@ -18,7 +18,7 @@ panel=(nodejs npm)
 # chromium tests the panel; mmdebstrap builds the guest with cloud-init; Python runs schemathesis. The others are tools that
 # operators use with waifud: a cache, a WireGuard peer, SSH, a terminal, compressors, file systems, backups, a TPM.
 test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wireguard-go wireguard-tools openssh-client openssl ldnsutils tmux
-	bzip2 xz-utils zip zstd btrfs-progs xfsprogs rclone restic virtinst xorriso isolinux sbsigntool swtpm swtpm-tools tpm2-tools)
+	bzip2 xz-utils zip zstd bindfs btrfs-progs xfsprogs rclone restic virtinst xorriso isolinux sbsigntool swtpm swtpm-tools tpm2-tools)
 # For testing the Debian packages in containers. From the same suite as `virtual`, because a newer libvirt also installs its
 # suite's version of systemd.
 containers=(systemd-container gpg gpg-agent)

@@ -76,7 +76,7 @@ leases() { with_guests leases::; }
 suite zfs slow 35 $volumes/{'zfs*',pools/covers.rs} $volumes/tests/{moves,replicas,zfs}.rs "${pool_contract[@]}" tests/lab/zfs/prepare.sh
 zfs() { tests/lab/pools.sh zfs --quick; }
 
-suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/vms/src/failover/{dangers,fencing}.rs $libvirt/ceph.rs node/hypervisor/templates/disk.xml \
+suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/vms/src/failover/{dangers,fencing}.rs $libvirt/{ceph,groups}.rs node/hypervisor/templates/disk.xml \
 	"${pool_contract[@]}" tests/lab/ceph.sh 'tests/tests/guests/ceph*'
 ceph() {
 	tests/lab/install.sh --for ceph

@@ -8,14 +8,16 @@ use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, side_file::write_json};
-use waifud_consensus::{Handle, recover::takeovers};
+use waifud_consensus::{Handle, ReadError, recover::takeovers};
 use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     expiry::Expiry,
+    failover::is_on_ceph,
     ids::{NodeId, VmId},
+    name::PoolName,
     side_files::EXPIRIES,
-    vm::Vm,
+    vm::{Desired, Vm},
 };
 use waifud_tasks::{Next, RoundError};
 
@@ -64,10 +66,20 @@ impl Counter {
                 && !expiry.waits(history)
             {
                 // The cluster would refuse it until the VM is adopted.
-                let vm = vm.id;
-                if control.consensus.read(move |view| view.ahead(vm)).await?.is_none() {
-                    Author::node(control).propose(&control.consensus, Command::ExpireVm { vm, expiry }).await?;
+                let id = vm.id;
+                if control.consensus.read(move |view| view.ahead(id)).await?.is_some() {
+                    continue;
                 }
+                // A deletion that cannot be undone needs a person, so the VM is only stopped until there is room.
+                let command = match (pool_without_room(control, vm).await?, vm.desired) {
+                    (None, _) => Command::ExpireVm { vm: id, expiry },
+                    (Some(_), Desired::Stopped) => continue,
+                    (Some(_), _) => {
+                        let expect = Some(vm.generation);
+                        Command::SetPower { vm: id, desired: Desired::Stopped, grace: None, expect, asked: None }
+                    }
+                };
+                Author::node(control).propose(&control.consensus, command).await?;
             }
         }
         Ok(Next::Interval)
@@ -82,6 +94,17 @@ impl Counter {
             tracing::warn!(%error, "could not store how long VMs have left");
         }
     }
+}
+
+/// A pool of a VM that would not keep its disks after a deletion. On Ceph, nothing is erased early.
+pub async fn pool_without_room(control: &Control, vm: &Vm) -> Result<Option<PoolName>, ReadError> {
+    let node = vm.node;
+    let Some(owner) = control.consensus.read(move |view| view.node(node)).await? else { return Ok(None) };
+    let readings = control.observer.pools(node);
+    let is_full = |pool: &&PoolName| {
+        !is_on_ceph(&owner.pools, pool) && readings.get(*pool).is_some_and(|pool| pool.health.keeps_no_deleted())
+    };
+    Ok(vm.spec.disks().map(|(pool, _)| pool).find(is_full).cloned())
 }
 
 /// The counts after this node has run for some more time. That of a new expiry begins now.

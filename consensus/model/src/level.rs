@@ -68,7 +68,9 @@ impl Command {
                         | MigrationCommand::Lease(_)
                         | MigrationCommand::Reboot(_)
                 ) || matches!(command, MigrationCommand::Evacuate(_, wanted) if wanted.has_options());
-                THIRD.max(needs(FOURTH, is_new))
+                let relocates =
+                    matches!(command, MigrationCommand::RelocateReplica { .. } | MigrationCommand::SwitchReplica(..));
+                THIRD.max(needs(FOURTH, is_new)).max(needs(FIFTH, relocates))
             }
             Self::Host(command) => THIRD.max(needs(FOURTH, matches!(command, HostCommand::Configure(..)))),
             Self::Forward(_) | Self::Rule(_) | Self::ExpireVm { .. } | Self::Sso(_) => FOURTH,
@@ -193,6 +195,7 @@ fn of_storage_command(command: &StorageCommand) -> u32 {
         | StorageCommand::ReportAhead(_)
         | StorageCommand::ForgetAhead(_)
         | StorageCommand::Adopt(_) => THIRD,
+        StorageCommand::ReportErased(_) => FIFTH,
         StorageCommand::DeleteSchedule(_)
         | StorageCommand::Record { .. }
         | StorageCommand::Release { .. }

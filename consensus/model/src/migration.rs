@@ -44,6 +44,9 @@ pub struct Moves {
     /// Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
+    /// The replica that replaces the present one when it is complete. Nothing fails over to it. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_replica: Option<Replica>,
 }
 
 impl Moves {
@@ -250,6 +253,11 @@ pub enum MigrationCommand {
     Lease(LeaseCommand),
     /// Since feature level 4.
     Reboot(RebootCommand),
+    /// Names the replica that a VM with a replica is to have. One on another node becomes its [next](Moves::next_replica)
+    /// one, and the present one ends that. Since feature level 5.
+    RelocateReplica { vm: VmId, replica: Replica, expect: Option<Generation> },
+    /// The owner reports that this next replica is complete. Since feature level 5.
+    SwitchReplica(VmId, TaskId),
 }
 
 impl MigrationCommand {
@@ -259,12 +267,14 @@ impl MigrationCommand {
             Self::Begin { vm, .. } | Self::Cancel(vm, _) | Self::Replicate { vm, .. } | Self::FailOver { vm, .. } => {
                 Some(*vm)
             }
+            Self::RelocateReplica { vm, .. } => Some(*vm),
             Self::CephFailover(command) => Some(command.vm),
             Self::Advance { .. }
             | Self::Stay(..)
             | Self::Evacuate(..)
             | Self::Restore(_)
             | Self::Lease(_)
+            | Self::SwitchReplica(..)
             | Self::Reboot(_) => None,
         }
     }
@@ -276,7 +286,8 @@ impl MigrationCommand {
             Self::Cancel(..) => "cancel_migration",
             Self::Evacuate(..) => "evacuate_node",
             Self::Restore(_) => "restore_node",
-            Self::Replicate { .. } => "replicate_vm",
+            Self::Replicate { .. } | Self::RelocateReplica { .. } => "replicate_vm",
+            Self::SwitchReplica(..) => "switch_replica",
             Self::FailOver { .. } | Self::CephFailover(_) | Self::Lease(LeaseCommand::FailOver { .. }) => {
                 "fail_over_vm"
             }
@@ -289,6 +300,11 @@ impl MigrationCommand {
 impl Vm {
     pub fn has_replica_on(&self, node: NodeId) -> bool {
         self.moves.replica.as_ref().is_some_and(|replica| replica.node == node)
+    }
+
+    /// Its present or its next replica, if this node keeps one of them.
+    pub fn any_replica_on(&self, node: NodeId) -> Option<&Replica> {
+        self.moves.replica.iter().chain(&self.moves.next_replica).find(|replica| replica.node == node)
     }
 
     pub fn has_home(&self, node: NodeId) -> bool {

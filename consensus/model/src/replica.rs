@@ -31,6 +31,20 @@ impl Replica {
         Duration::from_secs(self.every.into())
     }
 
+    /// The same place, with the interval and the comparisons of another replica.
+    #[must_use]
+    pub fn with_settings_of(self, other: &Self) -> Self {
+        Self { every: other.every, comparisons: other.comparisons, ..self }
+    }
+
+    /// The present and the next replica of a VM that has `present`, and is to have this one.
+    pub fn beside(&self, present: Option<&Self>) -> [Option<Self>; 2] {
+        match present.filter(|present| present.node != self.node) {
+            Some(present) => [Some(present.clone().with_settings_of(self)), Some(self.clone())],
+            None => [Some(self.clone()), None],
+        }
+    }
+
     /// The age from which a copy counts as stale: one round is missing, and the next one is a minute late.
     pub fn stale_after(&self) -> Duration {
         2 * self.interval() + Duration::from_mins(1)

@@ -22,7 +22,7 @@ use crate::{
     command::CreateVm,
     hardware::DataDisk,
     ids::{Generation, NodeId, SnapshotId, VmId},
-    name::{DiskName, PoolName, SnapshotName},
+    name::{DiskName, PoolName, SnapshotName, VmName},
     size::ByteSize,
     vm::VmSpec,
 };
@@ -33,11 +33,6 @@ use std::{collections::BTreeMap, fmt};
 pub const CHAINED_SNAPSHOTS_MAX: usize = 14;
 /// The block size of ZFS volumes. Their size is a multiple of it.
 pub const ZFS_BLOCK: u64 = 16 << 10;
-
-/// Whether a pool is so full that the disks of deleted VMs are not kept in it. False if its size is unknown.
-pub const fn keeps_no_deleted(free: ByteSize, size: ByteSize) -> bool {
-    free.as_bytes() < size.as_bytes() / 10
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -98,6 +93,13 @@ pub enum PoolHealth {
     /// It is not mounted or imported, or has another id or owner.
     #[serde(other)]
     Unavailable,
+}
+
+impl PoolHealth {
+    /// Whether the pool has less than its reserve, so that deleted disks are not kept in it.
+    pub const fn keeps_no_deleted(self) -> bool {
+        matches!(self, Self::Low | Self::Full)
+    }
 }
 
 impl fmt::Display for PoolHealth {
@@ -204,6 +206,19 @@ pub enum StorageCommand {
     ForgetAhead(VmId),
     /// A user records what that node has.
     Adopt(VmId),
+    /// Records an event about a VM that may be deleted; changes nothing else. Since feature level 5.
+    ReportErased(Erasure),
+}
+
+/// A node has erased deleted disks before their time, because their pool had less than its reserve.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erasure {
+    pub vm: VmId,
+    /// Its last name.
+    pub name: VmName,
+    /// A disk that was removed from the VM. None stands for all disks of a deleted VM.
+    pub disk: Option<DiskName>,
+    pub pool: PoolName,
 }
 
 /// Something that a VM's owner does without a change of the record.
@@ -224,7 +239,7 @@ impl StorageCommand {
             | Self::SetSchedule(Schedule { target: ScheduleTarget::Vm(vm), .. })
             | Self::DeleteSchedule(ScheduleTarget::Vm(vm))
             | Self::Retain(Series { vm: Some(vm), target: None }, _) => Some(*vm),
-            Self::Retain(..) | Self::ForgetDetached(..) => None,
+            Self::Retain(..) | Self::ForgetDetached(..) | Self::ReportErased(_) => None,
             Self::ReportAhead(_) | Self::ForgetAhead(_) | Self::Adopt(_) => None,
             Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
             // These leave disks on the host that no quota counts, or reach its files.

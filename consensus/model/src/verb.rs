@@ -84,6 +84,7 @@ impl Command {
             Self::Storage(StorageCommand::ForgetDetached(..)) => "forget_detached_disk",
             Self::Storage(StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_)) => "report_ahead",
             Self::Storage(StorageCommand::Adopt(_)) => "adopt_vm",
+            Self::Storage(StorageCommand::ReportErased(_)) => "report_erased_disks",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

@@ -111,18 +111,21 @@ impl Vm {
         self.instance.max(self.history.highest_instance)
     }
 
-    /// The nodes that hold memory for it: its own, that of its replica, and the target of its move.
+    /// The nodes that hold memory for it: its own, those of its replicas, and the target of its move.
     pub fn holders(&self) -> impl Iterator<Item = NodeId> {
-        let Moves { replica, current, .. } = &self.moves;
-        [Some(self.node), replica.as_ref().map(|of| of.node), current.as_ref().map(|of| of.to)].into_iter().flatten()
+        let [present, next] = self.replica_nodes();
+        [Some(self.node), present, next, self.moves.current.as_ref().map(|of| of.to)].into_iter().flatten()
+    }
+
+    fn replica_nodes(&self) -> [Option<NodeId>; 2] {
+        [&self.moves.replica, &self.moves.next_replica].map(|replica| replica.as_ref().map(|of| of.node))
     }
 
     /// What it takes of its node's capacity.
     pub fn allocation(&self) -> Allocation {
         // From feature level 2 on, every record has the time of the last power command.
         let level = if self.power_at.is_some() { level::SECOND } else { level::FIRST };
-        let replica = self.moves.replica.as_ref().map(|replica| replica.node);
-        Allocation { replica, ..self.spec.allocation(self.desired, level) }
+        Allocation { replicas: self.replica_nodes(), ..self.spec.allocation(self.desired, level) }
     }
 }
 
@@ -134,8 +137,8 @@ pub struct Allocation {
     pub memory: ByteSize,
     /// Space in the default pool.
     pub disk: ByteSize,
-    /// The node that holds the same memory and space for its replica.
-    pub replica: Option<NodeId>,
+    /// The nodes that hold the same memory and space for its present and its next replica.
+    pub replicas: [Option<NodeId>; 2],
 }
 
 crate::vm_struct! {
@@ -179,7 +182,7 @@ impl VmSpec {
             cpus: if takes_cpus { self.cpus } else { 0 },
             memory: self.memory_promised(),
             disk: self.allocated_in(&PoolName::default()),
-            replica: None,
+            replicas: [None; 2],
         }
     }
 

@@ -284,7 +284,9 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
             Some(pool) if pool.is_outside() => {
                 format!("Remove disk {disk} of {name}? Its file or device is yours, and stays.")
             }
-            _ => format!("Remove disk {disk} of {name} and all data on it? This cannot be undone."),
+            _ => {
+                format!("Remove disk {disk} of {name}? Its node keeps it for a while: waifuctl disk list --unclaimed.")
+            }
         };
         confirm::agree(context, &question).await?;
     }

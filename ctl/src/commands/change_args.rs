@@ -234,7 +234,7 @@ pub(crate) enum DiskCommand {
         #[arg(value_parser = size_change)]
         size: SizeChange,
     },
-    /// Remove a disk and all data on it
+    /// Remove a disk; its data is erased after a day
     #[command(
         override_usage = "waifuctl disk remove [OPTIONS] <NAME> <DISK>",
         before_help = "Examples:

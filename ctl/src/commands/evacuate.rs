@@ -100,7 +100,7 @@ pub(super) async fn restore(context: &Context, node: &NodeName) -> Result<(), Fa
 /// The copies that moves have left on a node, and that may give way. None if that is not known, which must stop no command.
 async fn old_copies(context: &Context, node: &NodeName) -> Option<BTreeSet<String>> {
     let HostDisks { disks, silent } = context.client.disks().await.ok()?.value;
-    let expires = |disk: &HostDisk| disk.standing == HostDisk::UNCLAIMED && disk.kept_seconds.is_some();
+    let expires = |disk: &HostDisk| disk.file.contains(".moved-") && disk.kept_seconds.is_some();
     let copies = disks.into_iter().filter(|disk| disk.node == *node && expires(disk));
     (!silent.contains(node)).then(|| copies.map(|disk| disk.file).collect())
 }

@@ -12,6 +12,7 @@ use crate::{
 use std::time::Duration;
 use waifud_api::{
     client::Answer,
+    exit::Exit,
     replica::{Replica, ReplicateQuery},
     vm::Vm,
 };
@@ -27,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
-    /// The node for the replica; one on another node is deleted [default: where it is, or placement chooses]
+    /// The node for the replica; one on another node stays until this one is complete [default: where it is, or placement chooses]
     #[arg(long, value_name = "NODE", add = complete::nodes())]
     to: Option<NodeName>,
     /// The time between two rounds, from 10s to 1d [default: as it is, or 1m]
@@ -69,7 +70,12 @@ async fn set(context: &Context, name: &VmName, query: &ReplicateQuery) -> Result
     if let Some(replica) = &vm.status.replica {
         let every = interval(replica.every);
         let verb = if query.dry_run { "would be" } else { "is" };
-        context.progress.done(&format!("{name} {verb} replicated to {}", replica.node), &format!("every {every}"));
+        context
+            .progress
+            .done(&format!("{name} {verb} replicated to {}", destination(replica)), &format!("every {every}"));
+        if let Some(next) = &replica.next_node {
+            context.hint(&format!("its replica on {} stays until {next} has a complete copy", replica.node));
+        }
     }
     terms(&vm).iter().filter(|_| query.every.is_some() && !query.dry_run).for_each(|line| context.hint(line));
     if query.compare && !query.dry_run {
@@ -87,8 +93,12 @@ async fn agree_to_replace(
     let vm = context.value(context.client.vm(name).await?);
     let Some(Replica { node, .. }) = vm.status.replica.as_ref().filter(|old| old.node != *to) else { return Ok(()) };
     context.client.follow(&vm);
-    context.value(context.client.replicate_vm(name, &ReplicateQuery { dry_run: true, ..query.clone() }).await?);
+    let planned = context.client.replicate_vm(name, &ReplicateQuery { dry_run: true, ..query.clone() }).await?;
     lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
+    // Before feature level 5, the old replica is deleted at once.
+    if context.value(planned).status.replica.is_some_and(|replica| replica.next_node.is_some()) {
+        return Ok(());
+    }
     context.hint(&format!("warning: {name} is unprotected until {to} has a complete copy"));
     if query.dry_run {
         return Ok(());
@@ -115,16 +125,24 @@ async fn delete(context: &Context, name: &VmName) -> Result<Vec<Vm>, Failure> {
     Ok(vec![vm])
 }
 
-/// Waits until a failover is possible. The nodes go on trying after a failure, so that only is a hint.
+fn destination(replica: &Replica) -> &NodeName {
+    replica.next_node.as_ref().unwrap_or(&replica.node)
+}
+
+const fn is_incomplete(replica: &Replica) -> bool {
+    replica.at.is_none() || replica.next_node.is_some()
+}
+
+/// Waits until a failover to the new replica is possible. The nodes go on trying after a failure, so that only is a hint.
 async fn first_copy(context: &Context, vm: &mut Vm) -> Result<(), Failure> {
-    let Some(replica) = vm.status.replica.as_ref().filter(|replica| replica.at.is_none()) else { return Ok(()) };
-    let (name, to) = (&vm.name, &replica.node);
+    let Some(replica) = vm.status.replica.as_ref().filter(|replica| is_incomplete(replica)) else { return Ok(()) };
+    let (name, to) = (&vm.name, destination(replica));
     let clock = context.progress.phase(&format!("copying {name} to {to}; this goes on after Ctrl-C"));
     let copied = async {
         let mut last = None;
         loop {
             let Answer { value: now, freshness } = wait::read_again(context, vm).await?;
-            let Some(replica) = now.status.replica.clone().filter(|replica| replica.at.is_none()) else {
+            let Some(replica) = now.status.replica.clone().filter(is_incomplete) else {
                 return Ok(Answer { value: now, freshness });
             };
             let problem = replica.problem.or(now.status.silent.map(|_| format!("{} is silent", now.node)));
@@ -135,9 +153,11 @@ async fn first_copy(context: &Context, vm: &mut Vm) -> Result<(), Failure> {
         }
     };
     let now = wait::job(context, copied).await?;
-    if now.status.replica.is_some() {
-        clock.done(&format!("{to} has a complete copy of {name}"), "");
+    if now.status.replica.as_ref().is_none_or(|replica| replica.node != *to) {
+        let why = format!("the copy of {name} to {to} was ended by another change");
+        return Err(Failure::ended(Exit::Failed, why, format!("waifuctl history {name}")));
     }
+    clock.done(&format!("{to} has a complete copy of {name}"), "");
     *vm = now;
     Ok(())
 }

@@ -108,5 +108,6 @@ pub(crate) fn details(replica: &Replica, style: &Style) -> String {
         Some(_) => format!("stale: {} old", style.since(replica.at)),
     };
     let problem = replica.problem.as_ref().map(|why| format!("; the last round failed: {why}")).unwrap_or_default();
-    format!("on {}, every {every}; {age}{problem}", replica.node)
+    let next = replica.next_node.as_ref().map(|node| format!("; moving to {node}")).unwrap_or_default();
+    format!("on {}, every {every}; {age}{next}{problem}", replica.node)
 }

@@ -1,7 +1,7 @@
 //! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
 
 use super::own_record::complete_record;
-use crate::doctor::WITHIN;
+use crate::doctor::{POOLS_TOPIC, WITHIN};
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -257,11 +257,14 @@ fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem, is_at_limit: 
 #[async_trait]
 impl Probe for PoolMonitor {
     fn topic(&self) -> &'static str {
-        "pools"
+        POOLS_TOPIC
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let mut findings: Vec<_> = self.statuses.borrow().iter().map(judge).collect();
+        let hanging = self.jobs.pools.hanging();
+        let mut statuses = self.statuses.borrow().clone();
+        statuses.retain(|pool| hanging.iter().all(|other| other.settings.name != pool.settings.name));
+        let mut findings: Vec<_> = hanging.iter().chain(&statuses).map(judge).collect();
         findings.extend(lock(&self.foreign).first().map(|dataset| {
             let seen = format!("another program has created {dataset} on a disk that is deleted now");
             Finding::warning(
@@ -284,7 +287,8 @@ impl Probe for PoolMonitor {
                     Some(Finding::wrong(Check::Other, format!("VM {}: {seen}", vm.name), "it may lose data", remedy))
                 }));
                 for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
-                    let is_at_limit = self.jobs.pools.longest_chain(vm.id).await.is_ok_and(|files| files >= CHAIN_MAX);
+                    let is_at_limit = hanging.is_empty()
+                        && self.jobs.pools.longest_chain(vm.id).await.is_ok_and(|files| files >= CHAIN_MAX);
                     findings.push(judge_upkeep(&vm.name, problem, is_at_limit));
                 }
             }

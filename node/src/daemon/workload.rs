@@ -96,6 +96,7 @@ impl Workload {
         }
         let hypervisor = Arc::new(Libvirt::start(LibvirtConfig {
             uri: config.hypervisor.uri.clone(),
+            places: Some(waifud_storage::volumes::DiskPlaces::beside(&layout.volumes())),
             ..LibvirtConfig::system(cluster.id)
         })?);
         let (nodes, node_addresses) =

@@ -32,7 +32,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use tokio::{net::UdpSocket, sync::watch};
-use waifud_api::doctor::{Check, Finding};
+use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_common::{causes::chain, clock::timestamp, files};
 use waifud_consensus::{Handle, Liveness};
 use waifud_control::ports::{DiskSpace, Doctor, HostReadings, Probe};
@@ -48,6 +48,7 @@ pub(crate) use devices::DevicesProbe;
 
 /// Time limit of a check. Whatever works answers within milliseconds, and the user waits for the slowest check.
 pub(crate) const WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const POOLS_TOPIC: &str = "pools";
 /// Maximum size of the name server's answer to a query without records: a header and the question.
 const ANSWER_MAX: usize = 512;
 
@@ -232,6 +233,9 @@ impl Doctor for NodeDoctor {
         findings.extend(read_only_rules().map(judge::read_only_rules));
         findings.extend(systemd::inactive_units().map(judge::inactive_unit));
         findings.extend(option_env!("WAIFUD_PANEL_IS_STUB").is_some().then(judge::missing_panel));
+        // A pool that hangs or is full is the likely cause of other findings.
+        findings
+            .sort_by_key(|finding| finding.verdict != Verdict::Wrong || finding.topic.as_deref() != Some(POOLS_TOPIC));
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings
     }

@@ -71,6 +71,7 @@ pub(crate) async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGu
     };
     let hypervisor = Libvirt::start(LibvirtConfig {
         uri: config.hypervisor.uri.clone(),
+        places: Some(waifud_storage::volumes::DiskPlaces::beside(&layout.volumes())),
         ..LibvirtConfig::system(identity.subject().cluster)
     })?;
     // A guest that has arrived from another node must not be resumed before the cluster has recorded that.

@@ -1,4 +1,4 @@
-//! A failover together with an undelete or a takeover, for a VM that is off.
+//! A failover together with an undelete, a takeover or a replica that moves, for a VM that is off.
 
 use super::{
     lines::{attempt, ctl, shows},
@@ -75,4 +75,37 @@ async fn failover_outlasts_a_later_change_by_nodes_that_were_left_out() -> Resul
     shows(&cluster, "snapshot list db", "lost-").await?;
     assert!(!attempt(&cluster, "doctor -o json")?.1.contains("waifuctl adopt"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_stays_usable_until_the_next_one_is_complete() -> Result<()> {
+    let mut cluster = three_with_template().await?;
+    ctl(&cluster, "create -t disk -n db -m 64M -d 16M -N n1 --no-start")?;
+    ctl(&cluster, "replicate db --to n2 --every 1h")?;
+    // A change of the disks does not wait for that hour.
+    ctl(&cluster, "disk add db data 4M")?;
+    let has_data = || ctl(&cluster, "failover db --force --dry-run").ok().filter(|plan| !plan.contains("data"));
+    wait("a round", async || has_data()).await?;
+
+    // n3 cannot take a replica while a directory is in the place of its note.
+    let id = cluster.client(1).vm(&"db".parse()?).await?.value.id;
+    let obstacle = cluster.host(3).path(&format!("/var/lib/waifud/volumes.made/{id}.replica"));
+    fs::create_dir(&obstacle)?;
+    ctl(&cluster, "replicate db --to n3 --no-wait")?;
+    shows(&cluster, "show db", "moving to n3; the last round failed").await?;
+    ctl(&cluster, "failover db --force --yes")?;
+    assert_eq!(cluster.client(1).vm(&"db".parse()?).await?.value.node.as_str(), "n2");
+    fs::remove_dir(&obstacle)?;
+
+    shows(&cluster, "snapshot list db", "lost-").await?;
+    ctl(&cluster, "replicate db --to n3")?;
+    let replica = cluster.client(1).vm(&"db".parse()?).await?.value.status.replica;
+    assert_eq!(replica.map(|of| (of.node.to_string(), of.every, of.next_node)), Some(("n3".to_owned(), 3600, None)));
+    let note = cluster.host(1).path(&format!("/var/lib/waifud/volumes.made/{id}.replica"));
+    wait("the old replica to go", async || (!note.exists()).then_some(())).await?;
+
+    // It also leaves a node that is lost.
+    cluster.daemon(3).kill9()?;
+    ctl(&cluster, "replicate db --to n1")?;
+    ctl(&cluster, "failover db --force --yes").map(drop)
 }

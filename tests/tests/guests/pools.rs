@@ -1,4 +1,5 @@
 //! A second pool on XFS, which has reflinks: moves of running disks, a pool that fills up, and one that is not mounted.
+//! Also a pool that hangs.
 
 use super::{
     cells::{expect, merged, write},
@@ -84,4 +85,49 @@ async fn not_mounted_at_boot(cluster: &mut Cluster, guest: &Guest) -> Result<()>
     assert_eq!(on_owner(cluster, "ls -A fast")?, "");
     on_owner(cluster, MOUNT)?;
     expect(cluster, guest, "abc").await
+}
+
+/// A stopped bindfs stands for a server that is off.
+#[tokio::test(flavor = "multi_thread")]
+async fn pool_that_hangs_stops_no_work_in_others() -> Result<()> {
+    let mut cluster = Cluster::start_on(Lab::new(2)?, 1, WITH_GUESTS).await?;
+    on_owner(&cluster, "mkdir real fast; setsid bindfs -f real fast > /dev/null 2>&1 & echo $! > bindfs.pid")?;
+    wait("the mount", async || on_owner(&cluster, "mountpoint fast").ok()).await?;
+    cluster.join_through(2, 1, &format!("{WITH_GUESTS}{POOL}"))?;
+    shows(&cluster, &["node", "show", "n2"], "fast (dir): ok").await?;
+    ctl(&cluster, 1, &["template", "add", "tiny", "--file", tiny_image()?.to_str().context("the path is not UTF-8")?])?;
+    let run =
+        |cluster: &Cluster, line: &str| ctl(cluster, 2, &Vec::from_iter(line.split(' ').chain(["--timeout", "2m"])));
+    for more in ["-n on-nas --pool fast", "-n local"] {
+        run(&cluster, &format!("create -t tiny -m 128M -d 128M -N n2 --no-start {more}"))?;
+    }
+    run(&cluster, "start on-nas local")?;
+
+    on_owner(&cluster, "kill -STOP $(cat bindfs.pid)")?;
+    let work = async {
+        // This makes the node look at the guest.
+        run(&cluster, "label on-nas pool=hangs --no-wait")?;
+        let client = cluster.client(2);
+        let is_first = async || {
+            let report = client.node_doctor(&"n2".parse().ok()?).await.ok()?.value;
+            report.findings.first().filter(|first| first.seen == "pool fast is unavailable").map(drop)
+        };
+        wait("the doctor to name the pool first", is_first).await?;
+        for line in ["snapshot create local one", "stop local --force", "start local"] {
+            run(&cluster, line)?;
+        }
+        cluster.daemon(2).kill9()?;
+        cluster.start_daemon(2)?;
+        wait("the daemon", async || run(&cluster, "list").ok()).await?;
+        for line in
+            ["create -t tiny -m 128M -d 128M -N n2 -n new --no-start", "stop local --force", "migrate local --to n1"]
+        {
+            run(&cluster, line)?;
+        }
+        anyhow::Ok(())
+    };
+    let done = work.await;
+    on_owner(&cluster, "kill -CONT $(cat bindfs.pid)")?;
+    done?;
+    run(&cluster, "stop on-nas --force").map(drop)
 }

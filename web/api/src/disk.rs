@@ -149,6 +149,6 @@ impl HostDisk {
     pub const USED: &str = "used";
     /// [`Self::standing`] of a disk whose VM was deleted and can still be restored.
     pub const DELETED: &str = "deleted";
-    /// [`Self::standing`] of a disk that no VM uses although its deletion was never requested.
+    /// [`Self::standing`] of a disk that no VM uses. It expires only if it has [`Self::kept_seconds`].
     pub const UNCLAIMED: &str = "unclaimed";
 }

@@ -16,7 +16,7 @@ pub struct NodeReport {
     pub at: Time,
     /// The build it runs.
     pub version: String,
-    /// The findings, in a fixed order, including checks that passed.
+    /// The findings, including checks that passed. Problems of pools come first, and the others in a fixed order.
     pub findings: Vec<Finding>,
 }
 

@@ -25,6 +25,10 @@ pub struct Replica {
     /// Why the last round has failed. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The node that it moves to. It stays on `node` until the copy there is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub next_node: Option<NodeName>,
 }
 
 /// Whether a VM would fail over to its replica by itself.
@@ -51,8 +55,8 @@ pub struct Protection {
 #[serde(default, deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ReplicateQuery {
-    /// The node for the replica. A replica on another node is deleted. Without it, the replica stays where it is, or placement
-    /// chooses a node.
+    /// The node for the replica. A replica on another node is deleted when the new one is complete. Without it, the replica
+    /// stays where it is, or placement chooses a node.
     #[param(value_type = Option<String>)]
     pub to: Option<NodeName>,
     /// The seconds between two rounds: from 10 to 86,400. Without it, they stay as they are, or are 60.

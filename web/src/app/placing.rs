@@ -90,7 +90,10 @@ impl Turn<'_> {
         let beside = chosen.map_or(0, |chosen| chosen.reserved.vms);
         // On a node with many VMs, a few more are not worth another try, unless they may be of its group.
         self.beside.store(if group.is_some() { beside } else { beside + beside / 4 }, Ordering::Relaxed);
-        placed.insert(self.vm, (decision.node, Allocation { cpus, memory, disk, replica: None }, spec.labels.clone()));
+        placed.insert(
+            self.vm,
+            (decision.node, Allocation { cpus, memory, disk, replicas: [None; 2] }, spec.labels.clone()),
+        );
         Ok(decision)
     }
 

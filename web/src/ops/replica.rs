@@ -58,8 +58,13 @@ pub(crate) async fn set(
     {
         return Err(ControlError::Conflict { code: ProblemCode::Invalid, detail, remedy }.into());
     }
+    let names_node = query.as_ref().is_some_and(|query| query.to.is_some());
+    let relocates = names_node && vm.moves.replica.is_some() && app.consensus.check_level(level::FIFTH).is_ok();
     if query.is_some_and(|query| query.dry_run) {
-        vm.moves.replica.clone_from(&replica);
+        match replica.as_ref().filter(|_| relocates) {
+            Some(wanted) => [vm.moves.replica, vm.moves.next_replica] = wanted.beside(vm.moves.replica.as_ref()),
+            None => vm.moves.replica.clone_from(&replica),
+        }
         let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, replica.as_ref());
         propose::dry_run(&app.consensus, &author.scope, level::THIRD, rule).await?;
         let actor = author.actor.clone();
@@ -70,12 +75,16 @@ pub(crate) async fn set(
         .await?;
         return shown(app, &author.scope, Done::unchanged(&app.consensus, vm)).await;
     }
-    let command = Command::Migration(MigrationCommand::Replicate { vm: id, replica, expect });
+    let command = Command::Migration(match replica {
+        Some(replica) if relocates => MigrationCommand::RelocateReplica { vm: id, replica, expect },
+        replica => MigrationCommand::Replicate { vm: id, replica, expect },
+    });
     shown(app, &author.scope, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
 }
 
 async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planned) -> Result<Replica, Failure> {
-    let old = vm.moves.replica.clone().filter(|old| query.to.as_ref().is_none_or(|to| *to == old.name));
+    let mut known = vm.moves.replica.iter().chain(&vm.moves.next_replica);
+    let old = known.find(|old| query.to.as_ref().is_none_or(|to| *to == old.name)).cloned();
     let old = match old {
         Some(old) => old,
         None if query.compare && vm.moves.replica.is_none() => return Err(lacks_replica(vm)),
@@ -83,7 +92,9 @@ async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planne
             let (node, name) = choose(app, vm, query.to.clone(), planned).await?;
             planned.allocate(node, &vm.spec, vm.desired != waifud_model::vm::Desired::Stopped, 1);
             let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
-            Replica { id, node, name, every: DEFAULT_EVERY, comparisons: 0 }
+            let present = vm.moves.replica.as_ref();
+            let (every, comparisons) = present.map_or((DEFAULT_EVERY, 0), |old| (old.every, old.comparisons));
+            Replica { id, node, name, every, comparisons }
         }
     };
     let comparisons = old.comparisons.wrapping_add(query.compare.into());
@@ -142,7 +153,10 @@ pub(super) async fn choose(
 /// A warning if a failover to its replica would put a VM beside others of its group.
 pub(crate) async fn spread_warning(app: &App, vm: &wire::Vm) -> Result<Option<String>, Failure> {
     let id = vm.id;
-    let Some(node) = vm.status.replica.as_ref().map(|replica| &replica.node) else { return Ok(None) };
+    let Some(node) = vm.status.replica.as_ref().map(|replica| replica.next_node.as_ref().unwrap_or(&replica.node))
+    else {
+        return Ok(None);
+    };
     let Some(vm) = app.consensus.read(move |view| view.vm(id)).await? else { return Ok(None) };
     let Some(group) = placement::group(&vm.spec) else { return Ok(None) };
     let (_, found) =

@@ -23,23 +23,23 @@ use waifud_api::{
 };
 use waifud_control::{
     error::{ControlError, Missing, Names},
+    expiry::pool_without_room,
     propose::{self, Author, Done, vm_of},
 };
 use waifud_model::{
     change::{Patch, VmChange},
     command::{Actor, Command},
     expiry::{Expiry, Life},
-    failover::{FenceRights, is_on_ceph},
+    failover::FenceRights,
     hardware::Firmware,
     host::DeviceSource,
     ids::{Generation, VmId},
     labels::Labels,
     level,
     limits::TokenLimits,
-    name::{self, NodeName, PoolName, VmName},
+    name::{self, NodeName, VmName},
     reject::Reject,
     scope::Scope,
-    storage::keeps_no_deleted,
     vm::{ImageRef, Phase, Vm, VmSpec},
     vm_value,
 };
@@ -173,12 +173,8 @@ fn keep_replica(app: &App, vm @ Vm { name, .. }: &Vm, node: &NodeName, now: bool
 pub(crate) async fn why_final(app: &App, vm: &wire::Vm) -> Result<Option<String>, Failure> {
     let id = vm.id;
     let Some(vm) = app.consensus.read(move |view| view.vm(id)).await? else { return Ok(None) };
-    let Some(owner) = app.consensus.read(move |view| view.node(vm.node)).await? else { return Ok(None) };
-    let mut readings = app.observer.pools(vm.node);
-    readings.retain(|pool, _| !is_on_ceph(&owner.pools, pool));
-    let is_full = |pool: &&PoolName| readings.get(*pool).is_some_and(|pool| keeps_no_deleted(pool.free, pool.size));
-    Ok(vm.spec.disks().map(|(pool, _)| pool).find(is_full).map(|pool| {
-        format!("less than a tenth of pool {pool} is free, so the deletion of {} cannot be undone", vm.name)
+    Ok(pool_without_room(app, &vm).await?.map(|pool| {
+        format!("pool {pool} has less than its reserve free, so the deletion of {} cannot be undone", vm.name)
     }))
 }
 
@@ -231,13 +227,15 @@ pub(crate) async fn update(
 /// Warnings about what an update takes from a VM: its rules, its isolation, its backups, its expiry, or its disks for good.
 pub(crate) async fn losses(app: &App, scope: &Scope, name: VmRef, update: &VmUpdate) -> Result<Vec<String>, Failure> {
     // The update itself reports a missing VM, and wrong labels.
-    let Ok((vm, node)) = find(app, scope, name).await? else { return Ok(Vec::new()) };
+    let Ok((vm, _)) = find(app, scope, name).await? else { return Ok(Vec::new()) };
     let Ok(labels) = update.labels.applied(&vm.spec.labels) else { return Ok(Vec::new()) };
     let is_in_lan = update.bridges.as_ref().is_some_and(|bridges| !bridges.is_empty());
     let mut found = super::firewall::losses(app, &vm.name, &vm.spec, &labels, is_in_lan).await?;
     found.extend(label_losses::of_backups(app, &vm, &labels).await?.map(|loss| loss.text));
-    if let Some(ExpiryChange::FromNow(Life::Seconds(_))) = update.expires {
-        found.extend(why_final(app, &view::vm(&vm, node, &app.observed())).await?);
+    if update.disks.values().any(Option::is_none)
+        && let Some(pool) = pool_without_room(app, &vm).await?
+    {
+        found.push(format!("pool {pool} has less than its reserve free, so a removed disk is not kept there"));
     }
     if update.protected == Some(true) && vm.expiry.is_some() {
         found.push(format!("a protected VM never expires, so this ends the expiry of {}", vm.name));

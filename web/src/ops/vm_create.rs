@@ -107,9 +107,6 @@ pub(crate) async fn run(
                     return replayed(app, done, &observed, warnings).await;
                 }
                 let (placement, vm) = (place::wire(&decision), view::vm(&done.value, decision.name, &observed));
-                if vm.expires_at.is_some() {
-                    warnings.extend(super::vm_change::why_final(app, &vm).await?);
-                }
                 return Ok(done.map(|_| VmCreated { vm, placement, warnings }));
             }
             Err(Reject::Crowded(_)) => {}

@@ -75,6 +75,9 @@ pub async fn plan(
     if query.to.is_none() && (query.pool.is_some() || query.without_snapshots) {
         candidates.retain(|candidate| !vm.has_replica_on(candidate.id));
     }
+    if let Some(next) = vm.moves.next_replica.as_ref().filter(|_| query.to.is_none()) {
+        candidates.retain(|candidate| candidate.id != next.node);
+    }
     let mut obstacles = Vec::new();
     let mut chosen = None;
     let mut failed =

@@ -82,7 +82,7 @@ pub async fn others(
         if is_target {
             reserved.cpus = reserved.cpus.saturating_sub(vm.spec.cpus.into());
         }
-        if is_target || vm.has_replica_on(*id) {
+        if is_target || vm.any_replica_on(*id).is_some() {
             reserved.memory = reserved.memory.saturating_sub(held.memory + QEMU_MEMORY);
             reserved.disk = reserved.disk.saturating_sub(held.disk);
         }

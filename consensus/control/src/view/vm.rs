@@ -126,7 +126,8 @@ pub fn replica(vm: &Vm, observed: &Observed) -> Option<WireReplica> {
     let at = observed.seen(replica.node).and_then(|seen| seen.replicas.get(&vm.id)).copied();
     let stale_at = at.map(|at| at.plus(replica.stale_after()).into());
     let at = at.map(Into::into);
-    Some(WireReplica { node: replica.name.clone(), every: replica.every, at, stale_at, problem: None })
+    let next_node = vm.moves.next_replica.as_ref().map(|next| next.name.clone());
+    Some(WireReplica { node: replica.name.clone(), every: replica.every, at, stale_at, problem: None, next_node })
 }
 
 fn protection(vm: &Vm, observed: &Observed) -> Option<Protection> {

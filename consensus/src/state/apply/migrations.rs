@@ -65,6 +65,8 @@ pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<R
             vm
         }
         MigrationCommand::Replicate { vm, replica, expect } => replicas::set(work, *vm, replica.as_ref(), *expect)?,
+        MigrationCommand::RelocateReplica { vm, replica, expect } => replicas::relocate(work, *vm, replica, *expect)?,
+        MigrationCommand::SwitchReplica(vm, next) => replicas::switch(work, *vm, *next)?,
         MigrationCommand::FailOver { vm, point, expect, any_platform } => {
             work.caller.at_least(Role::Operator)?;
             replicas::fail_over(work, *vm, point, *expect, *any_platform, None)?

@@ -13,8 +13,9 @@ use super::{
 use waifud_model::{
     event::EventKind,
     failover::{Failover, FailoverPolicy},
-    ids::{Generation, NodeId, VmId},
+    ids::{Generation, NodeId, TaskId, VmId},
     lease::Standing,
+    migration::Moves,
     replica::{Point, Replica},
     token::Role,
     vm::Vm,
@@ -28,14 +29,59 @@ pub(super) fn set(
 ) -> Result<Vm, Stop> {
     work.caller.at_least(Role::Operator)?;
     let vm = rule::may_set(work.view, id, replica, expect)?;
-    write(work, vm, replica.cloned())
+    let stays = place(vm.moves.replica.as_ref()) == place(replica);
+    let next = if stays { vm.moves.next_replica.clone() } else { None };
+    write(work, vm, [replica.cloned(), next], Changes::none())
 }
 
-fn write(work: &mut Work<'_>, mut vm: Vm, new: Option<Replica>) -> Result<Vm, Stop> {
+pub(super) fn relocate(
+    work: &mut Work<'_>,
+    id: VmId,
+    wanted: &Replica,
+    expect: Option<Generation>,
+) -> Result<Vm, Stop> {
+    work.caller.at_least(Role::Operator)?;
+    let vm = rule::may_set(work.view, id, Some(wanted), expect)?;
+    let replicas = wanted.beside(vm.moves.replica.as_ref());
+    write(work, vm, replicas, Changes::none())
+}
+
+pub(super) fn switch(work: &mut Work<'_>, id: VmId, next: TaskId) -> Result<Vm, Stop> {
+    let mut vm = rule::may_switch(work.view, id, next)?;
+    work.caller.owner(vm.node)?;
+    // This refuses a failover that was planned with a point of the old replica.
+    let before = vm.generation;
+    vm.generation = before.next();
+    let changes = Changes::none().diff("generation", &before, &vm.generation);
+    let next = vm.moves.next_replica.clone();
+    write(work, vm, [next, None], changes)
+}
+
+fn place(replica: Option<&Replica>) -> Option<(TaskId, NodeId)> {
+    replica.map(|replica| (replica.id, replica.node))
+}
+
+/// How the next replica has changed. It has ended unless it stays, or has become the present one.
+fn next_changes(before: Option<&Replica>, after: &Moves) -> Changes {
+    let (present, next) = (after.replica.as_ref(), after.next_replica.as_ref());
+    let mut changes = Changes::none();
+    if let Some(old) = before.filter(|_| ![place(present), place(next)].contains(&place(before))) {
+        changes = changes.unset("next_replica", &old.name).set("ended", old.id);
+    }
+    if let Some(new) = next.filter(|_| place(next) != place(before)) {
+        changes = changes.set("next_replica", &new.name);
+    }
+    changes
+}
+
+/// Gives a VM its present and its next replica, which have the same settings.
+fn write(work: &mut Work<'_>, mut vm: Vm, [new, next]: [Option<Replica>; 2], more: Changes) -> Result<Vm, Stop> {
     let allocation = vm.allocation();
     let old = std::mem::replace(&mut vm.moves.replica, new.clone());
-    let place = |replica: &Option<Replica>| replica.as_ref().map(|replica| (replica.id, replica.node));
-    let is_replaced = place(&old) != place(&new);
+    let next = next.zip(new.as_ref()).map(|(next, new)| next.with_settings_of(new));
+    let old_next = std::mem::replace(&mut vm.moves.next_replica, next);
+    let more = next_changes(old_next.as_ref(), &vm.moves).and(more);
+    let is_replaced = place(old.as_ref()) != place(new.as_ref());
     if is_replaced {
         leases::end(work, &mut vm, if new.is_some() { "its replica is new" } else { "it has no replica" });
     }
@@ -55,7 +101,7 @@ fn write(work: &mut Work<'_>, mut vm: Vm, new: Option<Replica>) -> Result<Vm, St
         (Some(old), None) => Changes::none().unset("replica", shown(&old)).set("ended", old.id),
     };
     rows::vm::update(work.db, &vm, allocation)?;
-    work.events.add(subject(&vm), EventKind::Changed, changes)?;
+    work.events.add(subject(&vm), EventKind::Changed, changes.and(more))?;
     Ok(vm)
 }
 
@@ -92,14 +138,17 @@ pub(super) fn fail_over(
     };
     let changes = Changes::none().diff("node", &failover.from, &to?.name).set("failover", how);
     let changes = changes.and(super::super::differences::diff(&arrived, &edit.after.spec));
+    let changes = changes.and(next_changes(edit.before.moves.next_replica.as_ref(), &edit.after.moves));
     work.events.add(subject(&edit.after), EventKind::Changed, changes.and(storage::new_disks(&edit)))?;
     Ok(edit.after)
 }
 
 /// For a node that is removed.
 pub(super) fn forget_node(work: &mut Work<'_>, node: NodeId) -> Result<(), Stop> {
-    for brief in work.view.vms_brief()?.iter().filter(|brief| brief.vm.has_replica_on(node)) {
-        write(work, rules::vms::find(work.view, brief.vm.id)?, None)?;
+    for brief in work.view.vms_brief()?.iter().filter(|brief| brief.vm.any_replica_on(node).is_some()) {
+        let vm = rules::vms::find(work.view, brief.vm.id)?;
+        let other = vm.moves.replica.iter().chain(&vm.moves.next_replica).find(|replica| replica.node != node).cloned();
+        write(work, vm, [other, None], Changes::none())?;
     }
     Ok(())
 }

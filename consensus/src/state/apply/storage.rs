@@ -18,7 +18,8 @@ use waifud_model::{
     name::SnapshotName,
     reject::Reject,
     storage::{
-        NodePools, Orphans, Retention, RuleChange, Schedule, ScheduleTarget, Series, StorageCommand, StorageEvent,
+        Erasure, NodePools, Orphans, Retention, RuleChange, Schedule, ScheduleTarget, Series, StorageCommand,
+        StorageEvent,
     },
     token::Role,
 };
@@ -44,6 +45,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
         StorageCommand::ForgetAhead(vm) => ahead::forget(work, *vm),
         StorageCommand::Adopt(vm) => ahead::adopt(work, *vm),
         StorageCommand::ForgetDetached(vm, disk) => forget_detached(work, *vm, disk),
+        StorageCommand::ReportErased(erasure) => report_erased(work, erasure),
         StorageCommand::Record { vm, event } => {
             work.caller.operator_or_node()?;
             let vm = vms::find(work.view, *vm)?;
@@ -58,6 +60,14 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
             Ok(Reply::Vm(Box::new(vm)))
         }
     }
+}
+
+fn report_erased(work: &mut Work<'_>, Erasure { vm, name, disk, pool }: &Erasure) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    let what = disk.as_ref().map_or_else(|| "its disks were".to_owned(), |disk| format!("its removed disk {disk} was"));
+    let text = format!("{what} erased early, because pool {pool} had less than its reserve free");
+    work.events.add(Subject::Vm(*vm, name.clone()), EventKind::Changed, Changes::none().text("storage", &text))?;
+    Ok(Reply::Done)
 }
 
 fn forget_detached(work: &mut Work<'_>, vm: VmId, disk: &DataDisk) -> Result<Reply, Stop> {

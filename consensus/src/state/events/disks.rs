@@ -24,7 +24,7 @@ const BEGINNINGS: [&str; 3] = ["create_vm", "import_vm", "adopt_vm"];
 const HAD_DISKS: [&str; 3] = ["create_backup", "restore_backup", "adopt_vm"];
 
 /// The fields in events of a VM that are not part of its record.
-const BESIDE_THE_RECORD: [&str; 15] = [
+const BESIDE_THE_RECORD: [&str; 18] = [
     "snapshot",
     "schedule",
     "retention",
@@ -40,6 +40,9 @@ const BESIDE_THE_RECORD: [&str; 15] = [
     "replica",
     "comparisons",
     "ended",
+    "next_replica",
+    "lease",
+    "unprotected",
 ];
 
 /// The events of a VM since it was created.

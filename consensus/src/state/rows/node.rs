@@ -160,12 +160,13 @@ pub(in super::super) fn recount(
     given: Option<Ipv4Addr>,
 ) -> Result<(), Stop> {
     // A replica is no VM of its node, so it takes no CPUs, and its QEMU's memory is not counted by the number of VMs.
-    let nothing = Allocation { cpus: 0, memory: ByteSize::ZERO, disk: ByteSize::ZERO, replica: None };
+    let nothing = Allocation { cpus: 0, memory: ByteSize::ZERO, disk: ByteSize::ZERO, replicas: [None; 2] };
     let held = |of: Allocation| Allocation { memory: of.memory + QEMU_MEMORY, disk: of.disk, ..nothing };
-    if let Some((node, old)) = before.and_then(|old| Some((old.replica?, held(old)))) {
+    let on_replicas = |of: Allocation| of.replicas.into_iter().flatten().map(move |node| (node, held(of)));
+    for (node, old) in before.into_iter().flat_map(on_replicas) {
         recount(db, node, [Some(old), Some(nothing)], None)?;
     }
-    if let Some((node, new)) = after.and_then(|new| Some((new.replica?, held(new)))) {
+    for (node, new) in after.into_iter().flat_map(on_replicas) {
         recount(db, node, [Some(nothing), Some(new)], None)?;
     }
     let difference = |what: &str, of: fn(Allocation) -> u64| {

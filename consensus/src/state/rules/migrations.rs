@@ -47,6 +47,9 @@ pub(in crate::state) fn may_begin(
         );
         bad("to", why)?;
     }
+    if vm.moves.next_replica.as_ref().is_some_and(|next| next.node == target.id) {
+        bad("to", format!("{} is getting its replica; move it there when that is complete", target.name))?;
+    }
     specification::fits(view, &target, id, &migration.applied(&vm.spec), vm.desired, None)?;
     Ok(vm)
 }

@@ -7,7 +7,7 @@ use super::{
     vms::{self, Edit},
 };
 use waifud_model::{
-    ids::{Generation, VmId},
+    ids::{Generation, TaskId, VmId},
     level,
     migration::Moves,
     node::Node,
@@ -39,7 +39,7 @@ pub(in crate::state) fn may_set(
     if replica.node == vm.node {
         bad("to", format!("{} runs on {}, so its replica must be on another node", vm.name, replica.name))?;
     }
-    match &vm.moves.replica {
+    match vm.any_replica_on(replica.node).or(vm.moves.replica.as_ref()) {
         Some(old) if (old.id, old.node) == (replica.id, replica.node) => return Ok(vm),
         Some(_) if view.level()? >= level::FOURTH && vm.spec.protected => return Err(Reject::Protected(id).into()),
         Some(old) if view.level()? < level::FOURTH || old.node == replica.node => {
@@ -54,6 +54,15 @@ pub(in crate::state) fn may_set(
         return Err(Reject::Cordoned(node.id).into());
     }
     fits(view, [&nodes::find(view, vm.node)?, &node], id, &vm.spec, None).map(|()| vm)
+}
+
+/// Whether this next replica may replace the present one.
+pub(in crate::state) fn may_switch(view: View<'_>, id: VmId, next: TaskId) -> Result<Vm, RuleError> {
+    let vm = super::migrations::may_leave(view, id, None)?;
+    if vm.moves.next_replica.as_ref().is_none_or(|known| known.id != next) {
+        bad("replica", "another command has changed it")?;
+    }
+    Ok(vm)
 }
 
 /// Whether the second node can keep a replica of this VM of the first, and start it.

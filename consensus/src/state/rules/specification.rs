@@ -42,7 +42,10 @@ pub(super) fn fits(
     let is_turn = vm.has_replica_on(node.id);
     fits_on(view, node, id, spec, desired, if is_turn { Some(&vm.spec) } else { before })?;
     let other = vm.moves.replica.as_ref().filter(|_| !is_turn).map_or(vm.node, |replica| replica.node);
-    replicas::fits(view, [node, &nodes::find(view, other)?], id, spec, Some(&vm.spec))
+    for other in std::iter::once(other).chain(vm.moves.next_replica.as_ref().map(|next| next.node)) {
+        replicas::fits(view, [node, &nodes::find(view, other)?], id, spec, Some(&vm.spec))?;
+    }
+    Ok(())
 }
 
 /// The same for one node.

@@ -13,8 +13,7 @@ impl View<'_> {
     /// The VMs with devices of a node: its own, also while they are off, those that are moving to it, and those with a
     /// replica there.
     pub fn device_holders(&self, node: NodeId) -> Result<Vec<Vm>, ReadError> {
-        let is_here =
-            |vm: &Vm| vm.node == node || vm.has_replica_on(node) || vm.moves.current.iter().any(|to| to.to == node);
+        let is_here = |vm: &Vm| vm.holders().any(|holder| holder == node);
         let vms = self.vms_brief()?.into_iter().map(|brief| brief.vm);
         Ok(vms.filter(|vm| !vm.spec.hardware.devices.is_empty() && is_here(vm)).collect())
     }

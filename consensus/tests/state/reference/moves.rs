@@ -74,6 +74,9 @@ impl Reference {
             MigrationCommand::CephFailover(command) => self.fail_over_on_ceph(command)?,
             MigrationCommand::Lease(command) => self.lease_command(command)?,
             MigrationCommand::Reboot(_) => unreachable!("no scenario has it; see reboots.rs"),
+            MigrationCommand::RelocateReplica { .. } | MigrationCommand::SwitchReplica(..) => {
+                unreachable!("no scenario has these; see replicas.rs")
+            }
             MigrationCommand::Evacuate(node, wanted) => return self.evacuate(*node, Some(*wanted)),
             MigrationCommand::Restore(node) => return self.evacuate(*node, None),
         };

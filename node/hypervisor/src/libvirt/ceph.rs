@@ -6,21 +6,17 @@
 use super::{
     Libvirt,
     explain::is,
-    lane::Lane,
-    opener,
+    groups::{Group, LOOK_WITHIN},
     session::{Result, Session, failed},
 };
-use crate::{Cause, Domain, HypervisorError, Usage, xml::ceph_secret};
+use crate::{Cause, Domain, HypervisorError, xml::ceph_secret};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use std::{collections::btree_map::Entry, sync::Arc, time::Duration};
 use virt::{error::ErrorNumber, sys};
 use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 use waifud_storage::volumes::CephAccess;
 
 const LOOK: &str = "look at a domain";
-/// How long a query waits for such a guest. Its state is known without it.
-const LOOK_WITHIN: Duration = Duration::from_secs(5);
 
 /// Whether a domain's XML, as libvirt prints it, names a disk on Ceph.
 pub(super) fn names_ceph(xml: &str) -> bool {
@@ -28,27 +24,9 @@ pub(super) fn names_ceph(xml: &str) -> bool {
 }
 
 impl Libvirt {
-    /// A lane that is opened on first use. Its health is not reported.
-    pub(super) fn rare_lane(&self, name: &'static str, on_ceph: bool) -> Result<Arc<Lane>> {
-        Ok(Arc::clone(match lock(&self.rare).entry((name, on_ceph)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(Arc::new(Lane::start(name, opener(&self.config, &self.marks, None), Arc::new(|_| ()))?))
-            }
-        }))
-    }
-
-    /// The lane with this name for a guest.
-    pub(super) fn lane_of(&self, vm: VmId, name: &'static str) -> Result<Arc<Lane>> {
+    pub(super) fn is_on_ceph(&self, vm: VmId) -> bool {
         let is_marked = lock(&self.marks).get(&vm).is_some_and(|one| one.as_ref().is_some_and(|one| one.mark.on_ceph));
-        match (name, is_marked || lock(&self.on_ceph).contains(&vm)) {
-            ("look", false) => Ok(Arc::clone(&self.look)),
-            ("agent", false) => Ok(Arc::clone(&self.agent)),
-            ("change", false) => Ok(Arc::clone(&self.change)),
-            // Pausing waits for QEMU, and must not be ahead of the forced stop of a guest on Ceph.
-            ("stop" | "pause", false) => Ok(Arc::clone(&self.stop)),
-            (_, on_ceph) => self.rare_lane(name, on_ceph),
-        }
+        is_marked || lock(&self.on_ceph).contains(&vm)
     }
 
     pub(super) fn note_ceph(&self, vm: VmId, on_ceph: bool) {
@@ -62,7 +40,8 @@ impl Libvirt {
 
     /// The state and the mark of a domain. Notes whether that says that it is on Ceph.
     pub(super) async fn outline(&self, vm: VmId) -> Result<Option<Domain>> {
-        let marked = self.look.call(LOOK, self.config.look, move |session| session.outline(vm)).await?;
+        let lane = self.lane(Group::local(self.read_pools(vm).await), "look")?;
+        let marked = lane.call(LOOK, self.config.look, move |session| session.outline(vm)).await?;
         if marked.as_ref().is_some_and(|(_, on_ceph)| *on_ceph) {
             self.note_ceph(vm, true);
         }
@@ -78,36 +57,17 @@ impl Libvirt {
             Some((domain, _)) if domain.is_starting() => Ok(Some((domain, false))),
             _ => session.find(vm),
         };
-        let mut found = self.look.call(LOOK, self.config.look, look).await?;
+        let pools = self.read_pools(vm).await;
+        let mut found = self.lane(Group::local(pools.clone()), "look")?.call(LOOK, self.config.look, look).await?;
         if found.as_ref().is_some_and(|(domain, on_ceph)| *on_ceph && !domain.is_starting()) {
-            match self.rare_lane("look", true)?.call(LOOK, LOOK_WITHIN, move |session| session.find(vm)).await {
+            let lane = self.lane(Group { on_ceph: true, pools }, "look")?;
+            match lane.call(LOOK, LOOK_WITHIN, move |session| session.find(vm)).await {
                 Err(HypervisorError::Hung { .. }) => {}
                 whole => found = whole?,
             }
         }
         self.note_ceph(vm, found.as_ref().is_some_and(|(_, on_ceph)| *on_ceph));
         Ok(found.map(|(domain, _)| domain))
-    }
-
-    /// The usage of all guests whose QEMU answers.
-    pub(super) async fn measure(&self) -> Result<Vec<Usage>> {
-        let what = "measure the domains";
-        let mut on_ceph = lock(&self.on_ceph).clone();
-        // After a start of the daemon, only the marks tell. A listing reads them.
-        self.look.call(what, self.config.look, Session::list).await?;
-        on_ceph.extend(lock(&self.marks).values().flatten().filter(|one| one.mark.on_ceph).map(|one| one.mark.vm));
-        let others = on_ceph.clone();
-        let mut used =
-            self.look.call(what, self.config.look, move |session| session.usage(|vm| !others.contains(&vm))).await?;
-        if !on_ceph.is_empty() {
-            let measure = move |session: &Session| session.usage(|vm| on_ceph.contains(&vm));
-            match self.rare_lane("look", true)?.call(what, LOOK_WITHIN, measure).await {
-                Err(HypervisorError::Hung { .. }) => {}
-                more => used.extend(more?),
-            }
-        }
-        used.sort_by_key(|usage| usage.vm);
-        Ok(used)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 use waifud_model::ids::ClusterId;
+use waifud_storage::volumes::DiskPlaces;
 
 /// How to reach libvirt, and the deadlines for its calls.
 #[derive(Debug, Clone)]
@@ -15,6 +16,8 @@ pub struct LibvirtConfig {
     pub look: Duration,
     /// The deadline for a change. libvirt itself waits up to 30 s for a busy domain, and for a guest to be killed.
     pub change: Duration,
+    /// Without this, all guests count as those of the default pool.
+    pub places: Option<DiskPlaces>,
 }
 
 impl LibvirtConfig {
@@ -25,6 +28,7 @@ impl LibvirtConfig {
             cluster,
             look: Duration::from_secs(25),
             change: Duration::from_secs(60),
+            places: None,
         }
     }
 }

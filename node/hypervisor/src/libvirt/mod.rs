@@ -1,6 +1,6 @@
 //! The libvirt implementation of [`Hypervisor`]. It uses several connections ("lanes"), each with a thread that makes
 //! one call at a time. A slow call delays only the calls of its own lane, and each start has a lane for itself. The last
-//! five are opened on first use, and so are those for guests on Ceph (`ceph.rs`). Lifecycle events come from the lane "look".
+//! five are opened on first use, and so are those for guests in named pools (`groups.rs`). Lifecycle events come from the lane "look".
 //!
 //! ```text
 //!   Libvirt ──┬── lane "look"    list, find, usage; lifecycle events ──┐
@@ -30,6 +30,7 @@ mod explain;
 mod ffi;
 mod files;
 mod foreign;
+mod groups;
 mod lane;
 mod live;
 mod measure;
@@ -65,7 +66,7 @@ use waifud_common::mutex::lock;
 use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
-    name::{Names, VmName},
+    name::{Names, PoolName, VmName},
 };
 
 /// How often to poll a guest while it completes a change.
@@ -98,8 +99,9 @@ pub struct Libvirt {
     stop: Arc<Lane>,
     /// Its health is not reported, because a problem with an agent in a guest is not one of the hypervisor.
     agent: Arc<Lane>,
-    /// The others, by their names and by whether they are for guests on Ceph.
-    rare: Mutex<BTreeMap<(&'static str, bool), Arc<Lane>>>,
+    /// The others, by their names and by the guests that they are for.
+    rare: Mutex<BTreeMap<(&'static str, groups::Group), Arc<Lane>>>,
+    pools: Mutex<BTreeMap<VmId, BTreeSet<PoolName>>>,
     on_ceph: Mutex<BTreeSet<VmId>>,
     marks: Marks,
     probed: probe::Answers,
@@ -136,8 +138,8 @@ impl Libvirt {
         let change = Arc::new(Lane::start("change", opener(&config, &marks, None), report(CHANGE))?);
         let stop = Arc::new(Lane::start("stop", opener(&config, &marks, None), report(STOP))?);
         let agent = Arc::new(Lane::start("agent", opener(&config, &marks, None), Arc::new(|_| ()))?);
-        let (rare, on_ceph, probed, used_cpus) = Default::default();
-        Ok(Self { look, change, stop, agent, rare, on_ceph, marks, probed, used_cpus, config, events, health })
+        let (rare, pools, on_ceph, probed, used_cpus) = Default::default();
+        Ok(Self { look, change, stop, agent, rare, pools, on_ceph, marks, probed, used_cpus, config, events, health })
     }
 
     /// A lane for one call, which may wait for a start.
@@ -394,7 +396,8 @@ impl Hypervisor for Libvirt {
     }
 
     async fn start_order(&self, vm: VmId) -> Result<(String, Names<VmName>), HypervisorError> {
-        self.look.call("look at a domain", self.config.look, move |session| session.start_order(vm)).await
+        let lane = self.lane(groups::Group::local(self.read_pools(vm).await), "look")?;
+        lane.call("look at a domain", self.config.look, move |session| session.start_order(vm)).await
     }
 
     async fn console(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {

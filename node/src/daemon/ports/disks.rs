@@ -1,7 +1,9 @@
-//! Lists the disk files on this node for users, and deletes those of deleted VMs.
+//! Lists the disk files on this node for users, and deletes them on request.
 //!
 //! In: the directory of disks, and the cluster's records of their VMs. A disk that no VM uses must only be deleted after a request to
-//! delete it, or some time after a request to delete its VM.
+//! delete it, or some time after a request to remove it or to delete its VM.
+
+mod sweep;
 
 use super::unused_disks::UnusedDisks;
 use std::{
@@ -19,21 +21,15 @@ use waifud_model::{
     ids::VmId,
     name::NodeName,
     size::ByteSize,
-    storage::{DiskSet, StorageCommand, keeps_no_deleted},
+    storage::{DiskSet, StorageCommand},
     vm::{Phase, Vm},
 };
-use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
-use waifud_tasks::{Next, Periodic};
-
-/// How often to check for deleted VMs whose disks are due.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long an `undelete` may take from finding a VM to recording it.
-const UNDELETED_WITHIN: Duration = Duration::from_mins(1);
+use waifud_storage::volumes::{Deleted, DiskFile, Pools, VolumeError, Which};
 
 #[derive(Debug, Clone)]
 pub(crate) struct NodeDisks {
     pub(crate) unused_disks: UnusedDisks,
-    /// How long the disks of deleted VMs are kept.
+    /// How long removed disks and those of deleted VMs are kept.
     pub(crate) keep: Duration,
     /// When an `undelete` has last found each VM. It is locked while a deleted VM is erased.
     pub(crate) renewed: Arc<Mutex<BTreeMap<VmId, Instant>>>,
@@ -50,62 +46,6 @@ impl NodeDisks {
     ) -> Result<T, DisksError> {
         let deleted = self.pools().await?.deleted();
         Ok(waifud_tasks::spawn_blocking(move || work(deleted)).await??)
-    }
-
-    /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Never returns.
-    pub(crate) async fn maintain(self, periodic: Periodic) {
-        let work = periodic.work("deleted disks", CHECK_INTERVAL.min(self.keep.max(Duration::from_secs(1))));
-        let mut last = Instant::now();
-        let round = async move || {
-            let run = last.elapsed();
-            // Only whole seconds are recorded; the remainder counts next time.
-            last += Duration::from_secs(run.as_secs());
-            self.sweep(run).await.map(|()| Next::Interval)
-        };
-        work.run(round).await;
-    }
-
-    async fn sweep(&self, run: Duration) -> Result<(), DisksError> {
-        let pools = self.pools().await?;
-        let began = Instant::now();
-        let counted = self.with_deleted(move |deleted| deleted.add_run_time(run)).await;
-        let notes = Arc::clone(&self.unused_disks.storage.jobs().await?.notes);
-        self.with_deleted(move |deleted| deleted.mend(|vm| notes.deleted(vm))).await?;
-        let (run_time, all) = self.with_deleted(|deleted| Ok((deleted.run_time(), deleted.list()?))).await?;
-        let disks = if pools.statuses().await.iter().any(is_full) { pools.deleted_disks().await? } else { Vec::new() };
-        for (id, record) in all {
-            let mut is_due = self.left(record.run_time, run_time).is_zero();
-            for disk in disks.iter().filter(|disk| disk.vm == id && !disk.pool.is_outside()) {
-                is_due |= is_full(&pools.status(&disk.pool).await?);
-            }
-            let mut renewed = self.renewed.lock().await;
-            // The list may be from before a renewal, however long the other VMs have taken.
-            renewed.retain(|_, at| *at + UNDELETED_WITHIN > began);
-            // If the deletion was just undone, the VM gets its disks back.
-            if !is_due
-                || renewed.contains_key(&id)
-                || self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some()
-            {
-                continue;
-            }
-            pools.purge(id).await?;
-            let name = record.vm.map(|vm| vm.name.to_string());
-            tracing::info!(vm = %id, name, "permanently deleted the disks of a deleted VM");
-        }
-        for departure in &self.unused_disks.storage.jobs().await?.expendable_copies().await? {
-            let mut is_due = self.left(departure.run_time, run_time).is_zero();
-            if pools.statuses().await.iter().any(is_full) {
-                for disk in pools.departed_disks(departure).await? {
-                    is_due |= is_full(&pools.status(&disk.pool).await?);
-                }
-            }
-            if is_due {
-                pools.purge_departed(departure).await?;
-                tracing::info!(vm = %departure.vm, "deleted the copy that a move had left behind");
-            }
-        }
-        pools.mend_departures().await?;
-        counted
     }
 
     /// One entry for each pool in which a move has left something behind.
@@ -161,11 +101,6 @@ impl NodeDisks {
     }
 }
 
-/// On Ceph, a quota or other users may be the cause, so nothing is erased early there.
-fn is_full(pool: &PoolStatus) -> bool {
-    pool.settings.ceph.is_none() && keeps_no_deleted(pool.room.free, pool.room.all)
-}
-
 fn refused(error: VolumeError) -> DisksError {
     match error {
         VolumeError::InUse { .. } | VolumeError::Foreign { .. } => DiskRefused(error.to_string()).into(),
@@ -178,8 +113,13 @@ impl Disks for NodeDisks {
     async fn list(&self) -> Result<Vec<HostDisk>, DisksError> {
         let node = self.name().await?;
         let mut found = Vec::new();
+        let (run_time, records) =
+            self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.readable()?)))).await?;
         for (disk, owner) in self.unused_disks.examine().await? {
-            let why = owner.why_unused(disk.is_kept);
+            let why = match (owner.why_unused(disk.is_kept), disk.removed_at.and(owner.name())) {
+                (Some(_), Some(name)) => Some(format!("it was removed from VM {name}")),
+                (why, _) => why,
+            };
             let why =
                 why.map(|why| if disk.pool.is_outside() { format!("{why}; {}", disk.path.display()) } else { why });
             // The snapshots of a VM have a list of their own.
@@ -198,11 +138,9 @@ impl Disks for NodeDisks {
                 vm: owner.name().and_then(|name| name.parse().ok()),
                 why,
                 deleted_at: None,
-                kept_seconds: None,
+                kept_seconds: disk.removed_at.map(|at| self.left(at, run_time).as_secs()),
             });
         }
-        let (run_time, records) =
-            self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.readable()?)))).await?;
         found.extend(self.departed(&node, run_time).await?);
         let mut deleted = self.pools().await?.deleted_disks().await?;
         // Without these, a VM whose pool is away would seem to be gone.
@@ -222,6 +160,7 @@ impl Disks for NodeDisks {
                         size,
                         changed_at,
                         is_kept: false,
+                        removed_at: None,
                         left_by: None,
                         is_deleted: true,
                     });

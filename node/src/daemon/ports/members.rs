@@ -40,7 +40,8 @@ impl Members for RecordedMembers {
             recorded.iter().filter(|one| sharers.contains(&one.vm.node)).map(|one| one.vm.id).collect();
         ahead.retain(|ahead| ahead.lead != Lead::OtherCluster && !theirs.contains(&ahead.vm.id));
         let all = recorded.into_iter().map(|brief| brief.vm).chain(ahead.into_iter().map(|ahead| ahead.vm));
-        let own = all.filter(|vm| vm.node == self.me || (vm.has_replica_on(self.me) && !sharers.contains(&vm.node)));
+        let own = all
+            .filter(|vm| vm.node == self.me || (vm.any_replica_on(self.me).is_some() && !sharers.contains(&vm.node)));
         Ok(own.map(|vm| vm.id).collect())
     }
 }

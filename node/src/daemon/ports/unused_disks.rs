@@ -51,7 +51,9 @@ pub(crate) enum Owner {
 impl Owner {
     fn of(view: &View<'_>, notes: &Notes, me: NodeId, vm: VmId) -> Result<Self, ReadError> {
         Ok(match view.vm(vm)? {
-            Some(record) if record.node == me || record.has_replica_on(me) => Self::Here(record.name.to_string()),
+            Some(record) if record.node == me || record.any_replica_on(me).is_some() => {
+                Self::Here(record.name.to_string())
+            }
             // It has moved here, which an older state does not know.
             Some(record) if view.ahead(vm)?.is_some_and(|ahead| ahead.vm.node == me) => {
                 Self::Here(record.name.to_string())
@@ -106,7 +108,9 @@ impl Owner {
 
 /// The disks that no VM of this node uses, each with the reason.
 fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
-    let with_reason = disks.iter().filter_map(|(disk, owner)| Some((disk, owner.why_unused(disk.is_kept)?)));
+    // Removed disks expire by themselves.
+    let lasting = disks.iter().filter(|(disk, _)| disk.removed_at.is_none());
+    let with_reason = lasting.filter_map(|(disk, owner)| Some((disk, owner.why_unused(disk.is_kept)?)));
     with_reason.map(|(disk, why)| (format!("{} ({}, {why})", disk.name(), disk.size), disk.size)).collect()
 }
 
@@ -205,6 +209,7 @@ mod tests {
         let vm = |n: u8| VmId::from_random([n; 16]);
         let disk = |n: u8, is_kept| DiskFile {
             left_by: None,
+            removed_at: None,
             is_deleted: false,
             pool: Default::default(),
             which: Some(waifud_storage::volumes::Which::Root(1)),

@@ -69,6 +69,7 @@ pub use pools::{
     Leftover, Members, Move, Payload, PoolSettings, PoolStatus, Pools, PreparedSnapshot, SnapshotDisk, UnusedDisk,
 };
 pub use rbd::{CephAccess, Danger, ImageOwnership, Remote, ceph_path, fake as fake_ceph, is_on_ceph};
+pub use records::DiskPlaces;
 pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 pub use sync::SLICES;
@@ -224,7 +225,8 @@ pub trait Volumes: Send + Sync + Debug {
 
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError>;
 
-    /// Deletes a data disk of `vm`; nothing happens if there is none.
+    /// Takes a data disk from `vm` at a user's request. It is kept until the node deletes it, some time later. Nothing happens if
+    /// there is none.
     async fn remove_data(&self, vm: VmId, disk: &DataVolume) -> Result<(), VolumeError>;
 
     /// Keeps a data disk that `vm` does not use any more although nobody asked for its deletion. Only [`Self::remove`] deletes

@@ -193,6 +193,11 @@ impl Pools {
         join_all(self.all.values().map(WatchedPool::status)).await
     }
 
+    /// The pools that have not answered for some seconds. This asks none of them.
+    pub fn hanging(&self) -> Vec<PoolStatus> {
+        self.all.values().filter_map(|watched| watched.hanging()).collect()
+    }
+
     /// Examines a pool. Fails if it is unavailable.
     pub async fn status(&self, name: &PoolName) -> Result<PoolStatus> {
         let unknown = || VolumeError::Unavailable {

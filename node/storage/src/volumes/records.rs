@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   <disk>                 the disk was created and not deleted; contains its pool, or nothing for the default one
-//!   <disk>.kept            the disk was detached without a request to delete it; may contain the VM that moved away from it
+//!   <disk>.kept            no VM uses the disk; may contain the VM that moved away from it, and when a user removed it
 //!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
 //!   <pool>.pool            the id of a pool
 //!   <pool>.claim           what this data directory has had to do with a pool
@@ -34,12 +34,31 @@ use waifud_model::{
 };
 
 const KEPT: &str = ".kept";
+/// In a note [`KEPT`], the run time follows this. Versions before 0.5 ignore it, and keep the disk without a limit.
+const REMOVED: &str = "removed=";
 const MOVING: &str = ".moving";
 const POOL: &str = ".pool";
 const UEFI: &str = ".uefi";
 
 #[derive(Debug, Clone)]
 pub(super) struct Records(PathBuf);
+
+/// Tells where a VM's disks are without asking any pool, so also while one hangs.
+#[derive(Debug, Clone)]
+pub struct DiskPlaces(Records);
+
+impl DiskPlaces {
+    #[must_use]
+    pub fn beside(default_pool: &Path) -> Self {
+        Self(Records::beside(default_pool))
+    }
+
+    /// The pools other than the default one that have a disk of this VM, or get one. It blocks.
+    pub fn named_pools(&self, vm: VmId) -> Result<BTreeSet<PoolName>> {
+        let VmRecords { made, moving, .. } = self.0.of(vm)?;
+        Ok(made.into_values().chain(moving.into_values().flatten()).filter(|pool| !pool.is_default()).collect())
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct VmRecords {
@@ -48,10 +67,21 @@ pub(super) struct VmRecords {
     pub(super) moving: BTreeMap<Which, Vec<PoolName>>,
 }
 
+/// What is known of a disk that no VM uses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Kept {
+    pub(super) left_by: Option<VmId>,
+    pub(super) removed_at: Option<u64>,
+}
+
 impl Records {
     /// The directory is beside the default pool, which may be a mount point or a link.
+    fn beside(default_pool: &Path) -> Self {
+        Self(default_pool.with_added_extension("made"))
+    }
+
     pub(super) fn open(default_pool: &Path) -> Result<Self> {
-        let dir = default_pool.with_added_extension("made");
+        let Self(dir) = Self::beside(default_pool);
         std::fs::create_dir_all(&dir).map_err(at("create", &dir))?;
         Ok(Self(dir))
     }
@@ -80,13 +110,13 @@ impl Records {
         self.0.join(which.file(vm) + KEPT).exists()
     }
 
-    /// The VM that had a kept disk until it moved to another node. It only describes the disk, so it may be unreadable.
-    pub(super) fn left_by(&self, vm: VmId, which: &Which) -> Option<VmId> {
-        std::fs::read_to_string(self.0.join(which.file(vm) + KEPT)).ok()?.parse().ok()
-    }
-
-    pub(super) fn set_left_by(&self, vm: VmId, which: &Which, by: VmId) -> Result<()> {
-        self.write(&(which.file(vm) + KEPT), by.to_string().as_bytes())
+    /// The note of a kept disk. If it is unreadable, the disk has no description and never expires.
+    pub(super) fn kept(&self, vm: VmId, which: &Which) -> Kept {
+        let note = std::fs::read_to_string(self.0.join(which.file(vm) + KEPT)).unwrap_or_default();
+        Kept {
+            left_by: note.split(' ').find_map(|word| word.parse().ok()),
+            removed_at: note.split(' ').find_map(|word| word.strip_prefix(REMOVED)?.parse().ok()),
+        }
     }
 
     /// Notes that a disk is in use, in this pool.
@@ -104,8 +134,9 @@ impl Records {
         if self.is_kept(vm, which) || self.pool(vm, which)?.is_some() { Ok(()) } else { self.add(vm, which, pool) }
     }
 
-    pub(super) fn keep(&self, vm: VmId, which: &Which) -> Result<()> {
-        self.write(&(which.file(vm) + KEPT), b"")?;
+    pub(super) fn keep(&self, vm: VmId, which: &Which, Kept { left_by, removed_at }: Kept) -> Result<()> {
+        let words = [left_by.map(|by| by.to_string()), removed_at.map(|at| format!("{REMOVED}{at}"))];
+        self.write(&(which.file(vm) + KEPT), Vec::from_iter(words.into_iter().flatten()).join(" ").as_bytes())?;
         unlink(&self.0, &which.file(vm))
     }
 
@@ -129,6 +160,13 @@ impl Records {
             }
         }
         Ok(())
+    }
+
+    /// For each disk that a user has removed and that is still kept, the run time of its removal.
+    pub(super) fn removals(&self) -> Result<Vec<u64>> {
+        let names = names_in(&self.0)?;
+        let kept = names.iter().filter_map(|name| Which::of_file(name.strip_suffix(KEPT)?));
+        Ok(kept.filter_map(|(vm, which)| self.kept(vm, &which).removed_at).collect())
     }
 
     pub(super) fn with_kept_disks(&self) -> Result<Vec<VmId>> {

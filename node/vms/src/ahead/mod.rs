@@ -144,7 +144,7 @@ impl Notes {
             let is_replaced = record.moves.epoch > this.of(id).map_or(u32::MAX, |note| note.vm.moves.epoch);
             Ok(comparison.and_then(Comparison::lead).is_none()
                 && !is_coming
-                && (is_replaced || record.has_replica_on(this.me)))
+                && (is_replaced || record.any_replica_on(this.me).is_some()))
         });
         read.await
     }

@@ -235,7 +235,7 @@ impl Jobs {
         let Some(snapshot) = all.iter().find(|snapshot| snapshot.id == restore.snapshot) else { return Ok(()) };
         for set in saved {
             for old in set.data.iter().filter(|old| old.born < restore.born && snapshot.disks.replaces(old, set)) {
-                self.pools.remove_data(vm.id, &old.into()).await?;
+                self.pools.erase_data(vm.id, &old.into()).await?;
             }
         }
         Ok(())

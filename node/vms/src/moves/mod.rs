@@ -11,6 +11,7 @@
 //! A move to another node is in the VM's record, as phases (`model::migration`). The source leads it and ends it, because only
 //! it knows whether the guest has left. Disks and libvirt's sockets share a QUIC connection of their own.
 
+mod arrival;
 mod end;
 mod error;
 mod judge;

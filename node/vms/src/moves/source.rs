@@ -1,7 +1,7 @@
 //! The source of a move: it takes the steps that [`plan_move`] returns, until the move is no longer in the VM's record.
 
 use super::{
-    AGAIN, Migrator,
+    AGAIN, Migrator, arrival,
     link::{self, Request},
     notes::MoveNote,
     outgoing::Outgoing,
@@ -13,7 +13,7 @@ use crate::{
     },
     reconcile::{MoveAttempt, MoveStep, TargetGuest, plan_move},
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use waifud_common::causes::chain;
 use waifud_hypervisor::DomainState;
@@ -107,7 +107,12 @@ impl Migrator {
         }
         let end = self.jobs.consensus.read(move |view| view.migration_end(vm, id)).await?;
         let why = run.attempt.failure.unwrap_or_else(|| "the VM was deleted or replaced".to_owned());
-        task.end((end != Some(MigrationPhase::Switched)).then_some(why));
+        if end == Some(MigrationPhase::Switched) && first.mode == Mode::Restart {
+            // Reconcile must not wait for that: it has to clear up here, or the VM could not come back.
+            waifud_tasks::spawn(arrival::end_task(Arc::clone(&self.jobs), vm, first, task.clone()));
+        } else {
+            task.end((end != Some(MigrationPhase::Switched)).then_some(why));
+        }
         // Before the work that waits in the queue, which would fail.
         if end == Some(MigrationPhase::Undone) && !self.jobs.moves.is_given_up(vm, id) {
             self.jobs.merge_covers(vm).await

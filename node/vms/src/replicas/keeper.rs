@@ -27,7 +27,7 @@ use waifud_storage::volumes::{Sender, Snapshot, SnapshotKind, VolumeError, Volum
 /// How long the end of a move or a failover is waited for.
 const FREE_WITHIN: Duration = Duration::from_secs(15);
 
-fn point_of(snapshot: &Snapshot) -> Point {
+pub(super) fn point_of(snapshot: &Snapshot) -> Point {
     Point { snapshot: snapshot.id, at: snapshot.at, disks: snapshot.disks.clone() }
 }
 
@@ -68,7 +68,7 @@ impl Migrator {
         if let Some(vm) = record {
             self.stepped_down(vm).await?;
         }
-        if record.is_some_and(|vm| vm.has_replica_on(self.me)) {
+        if record.is_some_and(|vm| vm.any_replica_on(self.me).is_some()) {
             return self.publish_point(id).await.map(|()| true);
         }
         self.publish(id, None);
@@ -78,7 +78,7 @@ impl Migrator {
             || self.has_disks_or_move(id).await?;
         let me = self.me;
         let has_ended = jobs.consensus.read(move |view| {
-            let is_needed = view.vm(id)?.is_some_and(|vm| vm.node == me || vm.has_replica_on(me));
+            let is_needed = view.vm(id)?.is_some_and(|vm| vm.node == me || vm.any_replica_on(me).is_some());
             Ok(!is_needed && view.has_replica_ended(id, replica)?)
         });
         if !has_more && has_ended.await? {
@@ -134,7 +134,7 @@ impl Migrator {
     /// Takes one of the steps by which it does that.
     pub(crate) async fn step_down(&self, vm: &Vm, step: EndStep) -> Result<()> {
         let jobs = &self.jobs;
-        match (step, vm.moves.replica.as_ref().filter(|replica| replica.node == self.me)) {
+        match (step, vm.any_replica_on(self.me)) {
             (EndStep::DestroyGuest, _) => jobs.hypervisor.force_stop(vm.id).await?,
             (EndStep::NoteDeparture, _) => {
                 jobs.ownership.forget(vm.id);
@@ -163,9 +163,7 @@ impl Migrator {
         replica: TaskId,
         work: impl AsyncFnOnce(&Vm) -> Result<()>,
     ) -> Result<()> {
-        let is_it = |vm: &Vm| {
-            vm.node == from && vm.moves.replica.iter().any(|known| (known.id, known.node) == (replica, self.me))
-        };
+        let is_it = |vm: &Vm| vm.node == from && vm.any_replica_on(self.me).is_some_and(|known| known.id == replica);
         let vm = self.caught_up(id, is_it).await?.ok_or(ReplicaError::Unknown)?;
         self.jobs.replicas.wake(id);
         self.cleared_up(id, None).await?;

@@ -1,7 +1,7 @@
 //! The owner's part for a replica. It needs no quorum, and stores nothing but its points: each round asks the replica what
 //! it has. A point is deleted only after the replica has answered that it has a newer one.
 
-use super::{ReplicaError, points};
+use super::{ReplicaError, keeper::point_of, points};
 use crate::{
     failover::ownership::Ownership,
     jobs::{
@@ -97,7 +97,9 @@ impl Migrator {
         };
         let (handed_in, theirs) = job.task.cancellable(begin).await??;
         let turn = job.start(Work::Job).await?;
-        let point = match points::unsent(&jobs.pools.snapshots(id).await?, &theirs.complete, here.moves.epoch) {
+        let unsent = points::unsent(&jobs.pools.snapshots(id).await?, &theirs.complete, here.moves.epoch);
+        let lacks_a_change = unsent.as_ref().is_some_and(|point| !point_of(point).undone_in(&here).is_empty());
+        let point = match unsent {
             Some(point) => point,
             None => self.take_point(job, &here).await?,
         };
@@ -124,8 +126,8 @@ impl Migrator {
             tracing::debug!(vm = %id, error = chain(&error), "could not merge after a round");
         }
         handed_in.map_err(ReplicaError::LostWrites)?;
-        // The point of an interrupted round may be older than a request to compare.
-        let is_done = is_equal && comparisons(&point) == replica.comparisons;
+        // The point of an interrupted round may be older than a request to compare, or than a change of the disks.
+        let is_done = is_equal && !lacks_a_change && comparisons(&point) == replica.comparisons;
         Ok(if is_done { SystemClock.now().since(point.at) } else { Duration::MAX })
     }
 

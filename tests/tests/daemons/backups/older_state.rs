@@ -60,7 +60,8 @@ async fn what_an_older_state_lacks_is_kept_and_adopted() -> Result<()> {
     ctl(&cluster, "disk remove db logs --yes")?;
     ctl(&cluster, "snapshot restore db one --yes")?;
     let disks = ctl(&cluster, "disk list")?;
-    assert!(disks.contains(".3.qcow2") && !disks.contains("unclaimed"), "{disks}");
+    let is_lasting = |line: &str| line.contains("unclaimed") && !line.contains("-logs.");
+    assert!(disks.contains(".3.qcow2") && !disks.lines().any(is_lasting), "{disks}");
     copies_are_told_apart(cluster, &targets).await
 }
 

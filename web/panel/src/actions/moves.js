@@ -55,21 +55,39 @@ const automaticFirst = (vms) =>
 /** @param {Planned[]} plans @returns {[Cell, Cell][]} */
 const linesOf = (plans) => plans.map(({ vm, to, text }) => [{ text: vm.name, shape: to ? "running" : "failed" }, text]);
 
+const pause = () => new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+
+/**
+ * Waits for the task of a move that has ended. After a restart, it lasts until the guest has started.
+ * @param {Api.MigrationPlan["task"]} id @returns {Promise<Api.Task | undefined>} nothing if its node does not answer
+ */
+async function endOf(id) {
+  for (;;) {
+    /** @type {Api.Task[]} */
+    const tasks = await read(`/tasks?all=true&id=${id}`).catch(() => []);
+    const task = tasks.find((one) => one.id === id);
+    if (!task || task.result) return task;
+    await pause();
+  }
+}
+
 /** @param {Vm} vm @param {Options} options @param {import("../store/queue.js").Job} job */
 async function move(vm, options, job) {
   const { task, from, to } = await post(vm, options);
   job.task = task;
-  for (;;) {
-    /** @type {Vm} */
-    const now = await read(`/vms/${vm.id}`);
-    const { migration } = now.status;
-    if (!migration || migration.id !== task) {
-      if (now.node === from) throw new Error(`it stays on ${from}; its history says why`);
-      if (now.node !== to) throw new Error(`it is on ${now.node} instead; its history says why`);
-      return `It is on ${now.node}.`;
-    }
-    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+  /** @returns {Promise<Vm>} */
+  const look = () => read(`/vms/${vm.id}`);
+  while ((await look()).status.migration?.id === task) await pause();
+  const ended = await endOf(task);
+  const { node } = await look();
+  if (ended?.result === "cancelled") {
+    job.state = "cancelled";
+    return `It stays on ${node}.`;
   }
+  if (ended?.error) throw new Error(node === from ? `it is still on ${from}: ${ended.error}` : ended.error);
+  if (node === from) throw new Error(`it stays on ${from}; its history says why`);
+  if (node !== to) throw new Error(`it is on ${node} instead; its history says why`);
+  return `It is on ${node}.`;
 }
 
 /** @param {Vm} vm @param {Options} options */

@@ -22,7 +22,8 @@ async function change(vms, verb, method, search = "") {
     const changed = await send(method, `/vms/${vm.id}/replica${search}`);
     putVm(changed);
     const { replica } = changed.status;
-    return replica ? `It is replicated to ${replica.node}, every ${interval(replica.every)}.` : "It has no replica.";
+    if (!replica) return "It has no replica.";
+    return `It is replicated to ${replica.next_node ?? replica.node}, every ${interval(replica.every)}.`;
   }
   if (vms.length === 1) await run(vms[0]);
   else forEach(vms, verb, run);
@@ -58,7 +59,7 @@ function askToReplicate(vms) {
 function askForInterval(vms) {
   ask({
     title: `Replica interval of ${nameOrCount(vms)}`,
-    text: "A replica on another node replaces the present one. Nothing can fail over until it is complete.",
+    text: "A replica on another node replaces the present one when it is complete.",
     fields: [
       intervalField(vms),
       {

@@ -116,7 +116,7 @@ declare namespace Api {
   type Refreshed = { "changed": boolean; "newest": TemplateVersion };
   type Release = { "changes": string[]; "domain": string; "vm": Vm };
   type Replay = ("screen" | "text" | "none");
-  type Replica = { "at"?: Time; "every": number; "node": string; "problem"?: string; "stale_at"?: Time };
+  type Replica = { "at"?: Time; "every": number; "next_node"?: string; "node": string; "problem"?: string; "stale_at"?: Time };
   type Resources = { "cpus": number; "disk": number; "memory": number };
   type RestartPolicy = ("on_failure" | "always" | "never");
   type Restored = { "notes": string[]; "replaced"?: string; "vm": Vm };

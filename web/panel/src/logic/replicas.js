@@ -10,12 +10,13 @@ export function interval(seconds) {
 
 /** Its node, interval and age, and why its last round failed. @param {Api.Replica} replica @param {number} now @returns {Piece[]} */
 export function replicaText(replica, now) {
-  const { node, every, at, problem } = replica;
+  const { node, every, at, problem, next_node } = replica;
   const isLate = isBehind(replica, now);
   const state = at ? `${isLate ? "stale, " : ""}${age(at, now)} old` : "no complete copy";
   return [
     { text: `on ${node}, every ${interval(every)}: ` },
     { text: state, class: isLate ? "caution" : "" },
+    ...(next_node ? [{ text: `; moving to ${next_node}` }] : []),
     ...(problem ? [{ text: `. ${sentence(`the last round failed: ${problem}`)}` }] : []),
   ];
 }

@@ -41,7 +41,7 @@ async function work(lane) {
   lane.free++;
 }
 
-/** @param {string} title @param {(job: Job) => Promise<string>} run returns the result as a text */
+/** @param {string} title @param {(job: Job) => Promise<string>} run returns the result as a text, and may set another end than "done" */
 export function enqueue(title, run, lane = MAIN_LANE) {
   /** @type {Job} */
   const job = Alpine.reactive({ id: ++lastId, title, state: "waiting", detail: "" });
@@ -53,7 +53,7 @@ export function enqueue(title, run, lane = MAIN_LANE) {
     Object.assign(job, { state: "running", cancel: undefined });
     try {
       job.detail = await run(job);
-      job.state = "done";
+      if (isUnfinished(job)) job.state = "done";
     } catch (error) {
       job.detail = failureText(error);
       job.state = "failed";

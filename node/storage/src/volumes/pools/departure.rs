@@ -11,6 +11,7 @@ use crate::volumes::{
     deleted::MOVED,
     error::at,
     pool::{Area, Pool},
+    records::Kept,
     work::{Result, names_in, on_thread, unlink},
 };
 use serde::{Deserialize, Serialize};
@@ -147,7 +148,8 @@ impl Pools {
             if let Some(which) = disk.which.as_ref().filter(|_| is_meant(disk)) {
                 let new_id = VmId::from_random(rand::random());
                 self.rename(disk, &which.file(new_id)).await?;
-                self.note(which, move |records, which| records.set_left_by(new_id, which, vm)).await?;
+                let kept = Kept { left_by: Some(vm), removed_at: disk.removed_at };
+                self.note(which, move |records, which| records.keep(new_id, which, kept)).await?;
             }
         }
         Ok(())

@@ -6,6 +6,7 @@ use crate::volumes::{
     base::Base,
     error::at,
     pool::{Area, Origin},
+    records::Kept,
     share::Share,
     work::{Result, on_thread, unlink},
 };
@@ -39,9 +40,16 @@ impl Pools {
         self.note(which, move |records, which| records.forget(vm, which)).await
     }
 
+    /// Deletes a data disk at once, with the copy that a move between pools has begun.
+    pub async fn erase_data(&self, vm: VmId, disk: &DataVolume) -> Result<()> {
+        let which = Which::Data(disk.clone());
+        self.end_move(vm, &which).await?;
+        self.remove_disk(vm, &which).await
+    }
+
     /// Keeps a disk that its VM no longer uses, until a user attaches or deletes it.
     pub async fn keep_disk(&self, vm: VmId, which: &Which) -> Result<()> {
-        self.note(which, move |records, which| records.keep(vm, which)).await
+        self.note(which, move |records, which| records.keep(vm, which, Kept::default())).await
     }
 
     pub(super) async fn remove_seed(&self, vm: VmId) -> Result<()> {
@@ -187,7 +195,18 @@ impl Volumes for Pools {
     async fn remove_data(&self, vm: VmId, disk: &DataVolume) -> Result<()> {
         let which = Which::Data(disk.clone());
         self.end_move(vm, &which).await?;
-        self.remove_disk(vm, &which).await
+        let mut located = self.locate(vm).await?;
+        if located.records.kept.contains(&which) {
+            return Ok(());
+        }
+        // A disk outside the pools is only forgotten, so it needs no time.
+        match located.take(vm, &which) {
+            Ok((pool, _)) if !pool.is_outside() => {}
+            Ok(_) | Err(VolumeError::NoDisk(_)) => return self.remove_disk(vm, &which).await,
+            Err(error) => return Err(error),
+        }
+        let removed_at = Some(on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?);
+        self.note(&which, move |records, which| records.keep(vm, which, Kept { left_by: None, removed_at })).await
     }
 
     async fn keep_data(&self, vm: VmId, disk: &DataVolume) -> Result<()> {

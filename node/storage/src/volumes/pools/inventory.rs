@@ -6,6 +6,7 @@ use crate::{
     volumes::{
         VolumeError, Which,
         pool::{Area, Item},
+        records::Kept,
         work::{Result, on_thread},
     },
 };
@@ -24,8 +25,10 @@ pub struct DiskFile {
     pub size: ByteSize,
     /// When it was last written to; on ZFS, when it was created.
     pub changed_at: Timestamp,
-    /// True if the disk was detached from its VM without a request to delete it.
+    /// True if the disk was detached or removed from its VM.
     pub is_kept: bool,
+    /// The [run time](crate::volumes::Deleted::run_time) at which it was removed at a user's request. Only such a disk expires.
+    pub removed_at: Option<u64>,
     /// The VM that had it until it moved to another node.
     pub left_by: Option<VmId>,
     /// True if its VM was deleted, which can still be undone.
@@ -56,6 +59,11 @@ impl Pools {
         self.items(Area::Deleted).await
     }
 
+    /// [`DiskFile::removed_at`] of all disks that have one. No pool is read for this.
+    pub async fn removals(&self) -> Result<Vec<u64>> {
+        on_thread(&self.records, |records| records.removals()).await
+    }
+
     pub(super) async fn items(&self, area: Area) -> Result<Vec<DiskFile>> {
         let mut items = Vec::new();
         for (name, pool) in self.available().await {
@@ -64,9 +72,10 @@ impl Pools {
         on_thread(&self.records, move |records| {
             let file = |(pool, Item { vm, which, path, used, changed_at })| {
                 let is_kept = which.as_ref().is_some_and(|which| records.is_kept(vm, which));
-                let left_by = which.as_ref().filter(|_| is_kept).and_then(|which| records.left_by(vm, which));
+                let kept = which.as_ref().filter(|_| is_kept).map(|which| records.kept(vm, which));
+                let Kept { left_by, removed_at } = kept.unwrap_or_default();
                 let is_deleted = area == Area::Deleted;
-                DiskFile { vm, which, pool, path, size: used, changed_at, is_kept, left_by, is_deleted }
+                DiskFile { vm, which, pool, path, size: used, changed_at, is_kept, removed_at, left_by, is_deleted }
             };
             Ok(items.into_iter().map(file).collect())
         })

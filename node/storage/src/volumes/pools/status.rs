@@ -16,7 +16,7 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, timeout_at},
 };
-use waifud_common::causes::chain;
+use waifud_common::{causes::chain, mutex::lock};
 use waifud_model::{
     name::PoolName,
     size::ByteSize,
@@ -25,6 +25,8 @@ use waifud_model::{
 
 /// A pool that does not answer for this long is unavailable until it does.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+/// From then on, the doctor names it: other checks already wait for it.
+const HANGS_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSettings {
@@ -93,6 +95,8 @@ pub(super) struct WatchedPool {
     pub(super) records: Records,
     pub(super) claim: Option<Claim>,
     looks: Mutex<Looks>,
+    /// Since when the pool is being examined. The lock above is held meanwhile.
+    asked_at: std::sync::Mutex<Option<Instant>>,
     was_examined: OnceCell<PoolStatus>,
 }
 
@@ -110,7 +114,18 @@ impl WatchedPool {
         records: Records,
         claim: Option<Claim>,
     ) -> Arc<Self> {
-        Arc::new(Self { settings, pool, records, claim, looks: Mutex::default(), was_examined: OnceCell::new() })
+        let (looks, asked_at, was_examined) = Default::default();
+        Arc::new(Self { settings, pool, records, claim, looks, asked_at, was_examined })
+    }
+
+    /// Its status if it has not answered for a while, without waiting for it. Ceph has a judgement of its own.
+    pub(super) fn hanging(&self) -> Option<PoolStatus> {
+        let is_late = lock(&self.asked_at).is_some_and(|at| at.elapsed() >= HANGS_AFTER);
+        (is_late && self.pool.shared().is_none()).then(|| self.silent())
+    }
+
+    fn silent(&self) -> PoolStatus {
+        self.unavailable(format!("{} does not answer; check its disks or its server", self.settings.place))
     }
 
     pub(super) async fn first_status(self: &Arc<Self>) {
@@ -125,8 +140,12 @@ impl WatchedPool {
             last => last.as_ref().map_or(PoolHealth::Unavailable, |(_, status)| status.health),
         };
         let this = Arc::clone(self);
-        let reading =
-            async move { this.read_status(before).await.unwrap_or_else(|error| this.unavailable(chain(&error))) };
+        let reading = async move {
+            *lock(&this.asked_at) = Some(Instant::now());
+            let status = this.read_status(before).await;
+            *lock(&this.asked_at) = None;
+            status.unwrap_or_else(|error| this.unavailable(chain(&error)))
+        };
         let Looks { last, running } = &mut *looks;
         let (began, task) = running.get_or_insert_with(|| (Instant::now(), waifud_tasks::spawn(reading)));
         let began = *began;
@@ -135,7 +154,7 @@ impl WatchedPool {
             return status.clone();
         }
         let Ok(status) = timeout_at(began + ANSWERS_WITHIN, task).await else {
-            return self.unavailable(format!("{} does not answer; check its disks or its server", self.settings.place));
+            return self.silent();
         };
         let status = status.unwrap_or_else(|error| self.unavailable(error.to_string()));
         *looks = Looks { last: Some((began, status.clone())), running: None };

@@ -116,6 +116,7 @@ impl User {
                 }
                 // The manual says that a full pool keeps no deleted VMs.
                 self.ledger.full.insert(at);
+                self.ledger.removed.clear();
                 self.ledger.vms.retain(|_, vm| !vm.may_be_on(at) || vm.deleted.is_none());
             }
             TargetAway => network.target.set_away(true),

@@ -2,7 +2,7 @@
 
 use super::{
     daemon::KEEP_DELETED,
-    ledger::{Content, Disks, Promised, SEALED, TEMPLATE, content, host_of, sealed},
+    ledger::{Content, Disks, Ledger, Promised, SEALED, TEMPLATE, content, host_of, sealed},
     stored::{self, Stored},
     user::{InDoubt, User},
 };
@@ -64,6 +64,15 @@ impl User {
         }
         let lost = self.ledger.detached.iter().find(|(at, disk)| !has(&stored[*at], disk));
         ensure!(lost.is_none(), "no file has this detached disk: {lost:x?}");
+        let Ledger { vms, removed, full, .. } = &mut self.ledger;
+        let is_live = |id: VmId| vms.get(&id).is_some_and(|vm| vm.deleted.is_none());
+        removed.retain(|(id, at, _)| is_live(*id) && now - *at < UNDONE_WITHIN && full.is_empty());
+        for (id, _, disk) in removed.iter().filter(|(id, ..)| self.at_risk != Some(*id)) {
+            ensure!(
+                stored.iter().any(|stored| has(stored, disk)),
+                "no file has this removed disk of VM {id}: {disk:x?}"
+            );
+        }
         for (id, disks) in &self.ledger.backups {
             let found = stored::backup(&self.cluster.network.target, id);
             ensure!(found.as_ref() == Some(disks), "backup {id} has {found:x?}, not {disks:x?}");

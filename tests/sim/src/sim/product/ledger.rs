@@ -33,6 +33,8 @@ pub(super) struct Ledger {
     pub(super) vms: BTreeMap<VmId, Promised>,
     /// Detached disks, with their hosts. They stay until they are attached.
     pub(super) detached: Vec<(usize, Content)>,
+    /// Removed disks, with their VMs and the uptime of the removal. They stay as long as a deleted VM.
+    pub(super) removed: Vec<(VmId, std::time::Duration, Content)>,
     /// Backups that were asked for, by their ids. They stay until they are deleted.
     pub(super) backups: BTreeMap<String, Disks>,
     /// Those that were made during a fault. Without a quorum, and after a crash, only a prune lists them.

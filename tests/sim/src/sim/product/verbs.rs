@@ -224,6 +224,7 @@ impl User {
         self.unsettle(id)?;
         let is_kept = self.rng.permille(650);
         self.at_risk = Some(id).filter(|_| !is_kept);
+        let (began, was_full) = (self.cluster.uptime, !self.ledger.full.is_empty());
         let is_done = match is_kept {
             true => self.command(&format!("POST vms/{id}/disks/{name}/detach"), &Null, Repeat)?.is_some(),
             false => self.patch(id, &json!({ "disks": { name.as_str(): null } }))?,
@@ -231,7 +232,9 @@ impl User {
         if is_done {
             let (vm, mut taken) = (self.vm(id)?, None);
             vm.change(|disks| taken = disks.remove(&Some(name)));
+            let lasts = !is_kept && !vm.is_restoring && !was_full;
             let (host, is_kept) = (vm.host, is_kept && !vm.is_restoring);
+            self.ledger.removed.extend(taken.clone().filter(|_| lasts).map(|disk| (id, began, disk)));
             self.ledger.detached.extend(taken.filter(|disk| is_kept && !disk.is_empty()).map(|disk| (host, disk)));
         }
         Ok(())

@@ -85,7 +85,7 @@ function diskActions(vm, disk) {
     "Delete…",
     {
       title: `Delete ${title}`,
-      text: `All data on this disk of ${size(disk.size)} is deleted.`,
+      text: `All data on this disk of ${size(disk.size)} is deleted. For a limited time, an admin can attach it again from “Unused disks”.`,
       confirm: name,
       submit: `Delete ${name}`,
       cancel: "Keep it",

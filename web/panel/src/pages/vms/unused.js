@@ -1,8 +1,8 @@
-// Disks that no VM uses although their deletion was never requested. An admin attaches, exports or deletes them.
+// Disks that no VM uses. An admin attaches, exports or deletes them.
 import { exportDisk } from "../../actions/export-disk.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
-import { sentence, size } from "../../logic/format.js";
+import { duration, sentence, size } from "../../logic/format.js";
 import { putVm, store, whyNoChange } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
@@ -61,6 +61,12 @@ function diskActions({ node, file, vm_id, size: bytes }) {
   ];
 }
 
+/** @param {Api.HostDisk} disk */
+function reasonOf({ why, kept_seconds }) {
+  const limit = typeof kept_seconds === "number" ? ` It is erased within ${duration(kept_seconds * 1000)}.` : "";
+  return why && sentence(why) + limit;
+}
+
 export const unusedDisks = diskSection("Unused disks", "unclaimed", (rows) =>
   table({
     caption: "Unused disks",
@@ -72,7 +78,7 @@ export const unusedDisks = diskSection("Unused disks", "unclaimed", (rows) =>
       { title: "Last VM", isLabelled: true, cell: (disk) => disk.vm },
       { title: "Node", cell: (disk) => disk.node },
       { title: "Size", class: "num", cell: (disk) => size(disk.size) },
-      { title: "Reason", class: "soft", cell: ({ why }) => why && sentence(why) },
+      { title: "Reason", class: "soft", cell: reasonOf },
     ],
     actions: diskActions,
   }),

@@ -93,8 +93,23 @@ export const pageSteps = {
     await sees(row(page, "Moving wiki"), "2 h");
     await sees(row(page, "Moving wiki"), "root");
     Object.assign(vm, { node: "kaki", status: { state: "running" } });
+    cluster.answers["/tasks?all=true&id=m1"] = [{ id: "m1", result: "done" }];
     await sees(row(page, "Migrate wiki"), "It is on kaki.");
     await visit(page, "/tasks", "Deleting expired snapshots of git");
+  },
+
+  async "a cancelled migration is no failure"(page, cluster) {
+    await open(page, cluster, "/vms/wiki");
+    await choose(page, "More actions", "Migrate…", "Show the plan");
+    await button(page, "Migrate wiki").waitFor();
+    const { node } = vmOf(cluster.answers, "wiki");
+    cluster.answers["/tasks?all=true&id=m2"] = [{ id: "m2", result: "cancelled" }];
+    await page.route("**/migrate", (route) => route.fulfill({ json: { task: "m2", from: node, to: "kaki" } }), {
+      times: 1,
+    });
+    await submit(page, "Migrate wiki");
+    await sees(row(page, "Migrate wiki"), "Cancelled");
+    await sees(row(page, "Migrate wiki"), `It stays on ${node}.`);
   },
 
   async "the overview repeats no cause, and omits no warning"(page, cluster) {
