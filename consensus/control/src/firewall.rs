@@ -1,5 +1,9 @@
 //! What the firewall's [`Policy`] is made from, for a host's packet filter and for the API's answers about it.
 
+mod hosts;
+
+pub use hosts::{Connection, Memory, Places};
+
 use crate::ports::Observed;
 use ipnet::Ipv4Net;
 use std::{collections::BTreeMap, net::IpAddr};

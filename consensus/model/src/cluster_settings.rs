@@ -1,6 +1,6 @@
 //! What an administrator sets for the whole cluster, or for one node. It needs feature level 4.
 
-use crate::{hardware::TimeZone, size::ByteSize};
+use crate::{firewall::StorageAccess, hardware::TimeZone, size::ByteSize};
 use serde::{Deserialize, Serialize};
 
 pub const DISK_FACTOR_MAX: u32 = 100;
@@ -11,6 +11,9 @@ pub struct ClusterSettings {
     pub time_zone: TimeZone,
     /// What a node gets when it joins.
     pub overcommit: Overcommit,
+    /// The VMs that may use the servers of pools and targets. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storage_access: Vec<StorageAccess>,
 }
 
 /// How a node promises more than it has.

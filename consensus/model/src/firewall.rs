@@ -3,8 +3,10 @@
 //! Rules have no order, and name no node and no VM's address, so they follow a VM everywhere. [`Policy`] turns them into addresses.
 
 mod coverage;
+mod hosts;
 mod policy;
 
+pub use hosts::{Borders, Closed, Server, ServerKind, Storage, StorageAccess, StorageClient};
 pub use policy::{Barrier, Between, Decision, Guest, Opening, Policy, Reason};
 
 use crate::{
@@ -72,6 +74,9 @@ pub enum RuleCommand {
     /// All at once, because the first rule for a VM closes what the next one opens.
     Add(Vec<Rule>),
     Delete(Vec<RuleId>),
+    /// Since feature level 5, as the next one.
+    OpenStorage(Vec<StorageAccess>),
+    CloseStorage(Vec<StorageAccess>),
 }
 
 impl Rule {

@@ -141,12 +141,21 @@ impl fmt::Display for Label {
     }
 }
 
-/// The labels that a VM's node must have, written as a list: `disk=nvme,room=a`. The log has that text, so its grammar is fixed.
+/// The labels that a node or a VM must have, written as a list: `disk=nvme,room=a`. The log has that text, so its grammar is fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RequiredLabels(Labels);
 
 impl RequiredLabels {
+    /// None if a list cannot hold them, because of a comma or a space in a value.
+    pub fn of(labels: &Labels) -> Option<Self> {
+        Self(labels.clone()).to_string().parse().ok().filter(|read: &Self| read.0 == *labels)
+    }
+
+    pub const fn labels(&self) -> &Labels {
+        &self.0
+    }
+
     /// The first one that is not among `labels`.
     pub fn missing_in(&self, labels: &Labels) -> Option<Label> {
         let missing = self.0.iter().find(|(key, value)| labels.get(key) != Some(*value));

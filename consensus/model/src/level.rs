@@ -7,6 +7,7 @@
 use crate::{
     backup::{Backup, BackupCommand, BackupSchedule},
     command::{Command, CreateVm, PreservedState},
+    firewall::RuleCommand,
     host::HostCommand,
     limits::TokenLimits,
     migration::MigrationCommand,
@@ -73,7 +74,9 @@ impl Command {
                 THIRD.max(needs(FOURTH, is_new)).max(needs(FIFTH, relocates))
             }
             Self::Host(command) => THIRD.max(needs(FOURTH, matches!(command, HostCommand::Configure(..)))),
-            Self::Forward(_) | Self::Rule(_) | Self::ExpireVm { .. } | Self::Sso(_) => FOURTH,
+            Self::Rule(RuleCommand::Add(_) | RuleCommand::Delete(_)) => FOURTH,
+            Self::Rule(RuleCommand::OpenStorage(_) | RuleCommand::CloseStorage(_)) => FIFTH,
+            Self::Forward(_) | Self::ExpireVm { .. } | Self::Sso(_) => FOURTH,
             Self::DeleteDisk { .. }
             | Self::AddHttpsCa(_)
             | Self::RetireHttpsCa
@@ -153,7 +156,7 @@ const fn of_console(console: Console) -> u32 {
 fn of_limits(limits: &TokenLimits) -> u32 {
     let third = needs(THIRD, !limits.vlans.is_empty() || !limits.devices.is_empty());
     let fourth = !limits.forwards.is_empty() || !limits.outside.is_all() || limits.life.is_some();
-    SECOND.max(third).max(needs(FOURTH, fourth))
+    SECOND.max(third).max(needs(FOURTH, fourth)).max(needs(FIFTH, limits.reaches_scope))
 }
 
 fn of_template_version(version: &TemplateVersion) -> u32 {

@@ -5,7 +5,9 @@ use crate::{
     firewall::Outside,
     forward::Grant,
     hardware::{Hardware, VlanSet, Vlans},
+    labels::RequiredLabels,
     name::{BridgeName, DeviceName},
+    scope::Scope,
     size::ByteSize,
     vm::VmSpec,
 };
@@ -39,9 +41,30 @@ pub struct TokenLimits {
     /// The longest life of those VMs, in seconds from their creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub life: Option<u32>,
+    /// With `outside: internet`, those VMs may still reach the others of the scope. Since feature level 5.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reaches_scope: bool,
 }
 
 impl TokenLimits {
+    /// Whether the holder's new VMs may have this as `also_reaches`.
+    pub fn lets_reach(&self, scope: &Scope, also: &RequiredLabels) -> bool {
+        also.labels().is_empty() || (scope.has(also.labels()) && (self.reaches_scope || self.outside.is_all()))
+    }
+
+    /// Limits a new VM that would reach more than the holder's may. Returns whether it did.
+    pub fn confine(&self, scope: &Scope, spec: &mut VmSpec) -> bool {
+        // Such a VM is refused for its card, which says more.
+        if spec.outside >= self.outside || (self.reaches_scope && !spec.hardware.bridges.is_empty()) {
+            return false;
+        }
+        spec.outside = self.outside;
+        if self.reaches_scope && spec.also_reaches.labels().is_empty() {
+            spec.also_reaches = RequiredLabels::of(scope.labels()).unwrap_or_default();
+        }
+        true
+    }
+
     /// The first new network card that a VM would get without permission. Cards that it already has may stay, because
     /// another token was allowed to add them.
     pub fn forbidden_card<'a>(

@@ -95,6 +95,12 @@ pub const HOST_NETWORKS: SideFile = SideFile {
     is_json: true,
     damage: Skipped("VMs with `--outside internet` reach those of a host until it is heard again"),
 };
+pub const CLOSED: SideFile = SideFile {
+    path: "cluster/closed.json",
+    holds: "all addresses of the nodes, and the servers of pools and targets",
+    is_json: true,
+    damage: Skipped("VMs reach those of a node until it is heard again"),
+};
 pub const RECORD: SideFile = SideFile {
     path: "records/*.json",
     holds: "the last record of a VM that this node acted on",
@@ -206,6 +212,7 @@ pub const ALL: &[SideFile] = &[
     ACKNOWLEDGED,
     EXPIRIES,
     HOST_NETWORKS,
+    CLOSED,
     RECORD,
     RULE,
     FROZEN,

@@ -75,6 +75,8 @@ impl Command {
             Self::Forward(ForwardCommand::Delete(_)) => "delete_forward",
             Self::Rule(RuleCommand::Add(_)) => "add_net_rules",
             Self::Rule(RuleCommand::Delete(_)) => "delete_net_rules",
+            Self::Rule(RuleCommand::OpenStorage(_)) => "open_storage",
+            Self::Rule(RuleCommand::CloseStorage(_)) => "close_storage",
             Self::ExpireVm { .. } => "expire_vm",
             Self::Storage(StorageCommand::Import(_)) => "import_vm",
             Self::Storage(StorageCommand::Release { .. }) => "release_vm",

@@ -200,6 +200,7 @@ pub(crate) fn vm_change() -> VmChange {
         max_loss: None,
         backup_without: None,
         outside: None,
+        also_reaches: None,
         passive: None,
         expiry: Default::default(),
         os: None,

@@ -79,7 +79,7 @@ pub(super) async fn steps(
 fn closed_target(forward: &ForwardCreate, network: &Network, rules: &[Rule]) -> Option<String> {
     let ports = Service::behind(forward.ports);
     let mut reached = network.labels.iter().filter(|(name, labels)| match &forward.labels {
-        Some(to) => labels.contains_all(to),
+        Some(to) => network.leads(to, (name, labels)),
         None => forward.vm.as_ref() == Some(*name),
     });
     match &forward.labels {

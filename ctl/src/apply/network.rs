@@ -32,6 +32,8 @@ pub(super) struct Network {
     pub(super) rules: Vec<Rule>,
     /// The labels that the VMs have after the plan. Only read if the files have forwards.
     pub(super) labels: BTreeMap<VmName, Labels>,
+    /// The VMs to which no forward leads by their labels.
+    pub(super) passive: Vec<VmName>,
     /// Whether what no file has is deleted.
     pub(super) prunes: bool,
 }
@@ -49,6 +51,7 @@ impl Network {
             network.forwards = context.value(context.client.forwards(None).await?);
             let mut vms = context.value(context.client.vms(&Filter::default()).await?);
             vms.retain(|vm| vm.phase == Phase::Live);
+            network.passive = vms.iter().filter(|vm| vm.passive).map(|vm| vm.name.clone()).collect();
             network.labels = vms.iter().map(|vm| (vm.name.clone(), vm.labels.clone())).collect();
             // The cluster lists a forward with its VM's name, also if a document has the id.
             for named in network.wanted_forwards.iter_mut().filter_map(|forward| forward.vm.as_mut()) {
@@ -70,6 +73,11 @@ impl Network {
             network.rules = context.value(listed).iter().filter_map(|listed| listed.rule.rule().ok()).collect();
         }
         Ok(network)
+    }
+
+    /// Whether a forward to `to` leads to this VM after the plan.
+    pub(super) fn leads(&self, to: &Labels, (name, labels): (&VmName, &Labels)) -> bool {
+        labels.contains_all(to) && !self.passive.contains(name)
     }
 
     /// The rules that are in force after the plan.

@@ -57,7 +57,7 @@ pub(super) async fn steps(
 /// A forward to labels needs its VMs only if no other one stays.
 fn needed_by(vm: &Vm, named: &Named, network: &Network) -> Option<String> {
     let forward = network.wanted_forwards.iter().find(|forward| match &forward.labels {
-        Some(to) => vm.labels.contains_all(to) && !network.labels.values().any(|other| other.contains_all(to)),
+        Some(to) => vm.labels.contains_all(to) && !network.labels.iter().any(|other| network.leads(to, other)),
         None => forward.vm.as_ref() == Some(&vm.name),
     });
     let forward = forward.map(|forward| format!("the files' forward {} leads to it", forward.opening()));

@@ -118,6 +118,7 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         failover: args.failover,
         max_loss: args.max_loss,
         outside: args.outside,
+        also_reaches: args.also_reaches.clone(),
         passive: args.passive,
         expires: args.expires,
         restart: args.restart.map(Into::into),

@@ -91,6 +91,9 @@ pub(crate) struct SetArgs {
     /// What it reaches: with internet no private network and no other VM; rules still let it reach VMs
     #[arg(long, value_name = "all|internet|none", group = "what")]
     pub(super) outside: Option<Outside>,
+    /// With --outside internet, it still reaches the VMs that have all of these labels; '' for none
+    #[arg(long, value_name = "LABELS", value_parser = super::shared_args::label_list, group = "what")]
+    pub(super) also_reaches: Option<waifud_model::labels::RequiredLabels>,
     /// With yes, as for a copy, no forward leads to it and no rule admits it by its labels
     #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
     pub(super) passive: Option<bool>,

@@ -170,6 +170,9 @@ pub(crate) struct Args {
     /// What it reaches: with internet no private network and no other VM; rules still let it reach VMs [default: all]
     #[arg(long, value_name = "all|internet|none")]
     pub(super) outside: Option<Outside>,
+    /// With --outside internet, it still reaches the VMs that have all of these labels
+    #[arg(long, value_name = "LABELS", value_parser = super::shared_args::label_list)]
+    also_reaches: Option<waifud_model::labels::RequiredLabels>,
     /// Delete it after this time: 90m, 2h, 7d [default: never, or the longest life that the token allows]
     #[arg(long, value_name = "TIME|never")]
     expires: Option<Life>,
@@ -274,6 +277,7 @@ impl Args {
             bridges,
             forwards: self.forward,
             outside: self.outside.unwrap_or_default(),
+            also_reaches: self.also_reaches.unwrap_or_default(),
             expires: self.expires,
             vlans,
             drivers_cd: self

@@ -45,16 +45,16 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Say whether the firewall lets a connection pass, and which rule decides
+    /// Say whether a connection arrives, and which rule decides
     #[command(
         before_help = "Examples:
   waifuctl net check web-1 db-1 5432
   waifuctl net check 192.168.1.20 db-1 ping
   waifuctl net check web-1 9.9.9.9 53/udp",
-        after_help = "It sends no packet. The exit code is 0 for yes and 1 for no."
+        after_help = "It sends no packet. The exit code is 0 for yes, also with a condition, and 1 for no."
     )]
     Check {
-        /// VM, node or IPv4 address that connects
+        /// VM, node, laptop or IPv4 address that connects
         #[arg(add = complete::vms())]
         from: String,
         /// VM or IPv4 address
@@ -66,6 +66,9 @@ pub(crate) enum Command {
     /// List and delete the rules of the firewall
     #[command(subcommand)]
     Rule(RuleCommand),
+    /// Choose the VMs that may use the NFS and Ceph servers of pools and backup targets
+    #[command(subcommand)]
+    Storage(super::net_storage::Command),
     /// The same as net rule list
     #[command(
         hide = true,
@@ -183,6 +186,7 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Isolate { key, dry_run } => add(context, vec![Rule::Isolate(key)], dry_run).await,
         Command::Check { from, to, port } => check(context, NetCheckQuery { from, to, port }).await,
+        Command::Storage(command) => return super::net_storage::run(context, command).await,
         Command::Rule(RuleCommand::List(select)) | Command::Rules(select) => list(context, &select).await,
         Command::Rule(RuleCommand::Delete(args)) => delete(context, args).await,
     }
@@ -294,8 +298,12 @@ async fn allowing(context: &Context, to: &str, ports: &[String], from: &[Source]
 async fn check(context: &Context, query: NetCheckQuery) -> Result<(), Failure> {
     let check = context.value(context.client.net_check(query).await?);
     context.out.whole(&check, |_| {
-        let note = check.note.as_ref().map(|note| printable(note) + "\n").unwrap_or_default();
-        format!("{}: {}\n{note}", if check.allowed { "yes" } else { "no" }, printable(&check.reason))
+        let verdict = match &check.condition {
+            Some(condition) => format!("only if {}", printable(condition)),
+            None => if check.allowed { "yes" } else { "no" }.to_owned(),
+        };
+        let note = Vec::from_iter(check.note.iter().chain(&check.command).map(|part| printable(part))).join(": ");
+        format!("{verdict}: {}\n{note}{}", printable(&check.reason), if note.is_empty() { "" } else { "\n" })
     })?;
     if check.allowed { Ok(()) } else { Err(Failure::Reported(Exit::Failed)) }
 }

@@ -49,6 +49,7 @@ pub(crate) mod logs;
 pub(crate) mod migrate;
 mod moving;
 pub(crate) mod net;
+mod net_storage;
 pub(crate) mod node;
 pub(crate) mod notify;
 pub(crate) mod panel;

@@ -27,8 +27,8 @@ pub(crate) struct Limits {
     /// Port, range of ports or floating address that the token can forward; may be given several times [default: none]
     #[arg(long, value_name = "PORTS|ADDRESS", requires = "scope", value_delimiter = ',')]
     forward: Vec<Grant>,
-    /// The most that its new VMs may reach [default: no limit]
-    #[arg(long, value_name = "internet|none", requires = "scope")]
+    /// The most that its new VMs may reach [default: the internet and the VMs of the scope; with --bridge, all]
+    #[arg(long, value_name = "all|internet|none", requires = "scope")]
     outside: Option<Outside>,
     /// Longest life of its new VMs, counted from their creation: 2h. The token then cannot protect a VM [default: no limit]
     #[arg(long, value_name = "TIME", requires = "scope")]
@@ -83,7 +83,7 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
         vlans,
         devices: limits.device,
         forwards: limits.forward,
-        outside: limits.outside.unwrap_or_default(),
+        outside: limits.outside,
         max_life: limits.max_life.filter(|life| *life != Life::Unlimited),
         max_vms: limits.max_vms,
         max_cpus: limits.max_cpus,
@@ -138,6 +138,11 @@ pub(super) fn widened(old: &LimitedTokenCreate, new: &LimitedTokenCreate) -> Vec
     fn has_more<T: PartialEq>(old: &[T], new: &[T]) -> bool {
         new.iter().any(|one| !old.contains(one))
     }
+    // The default is less strict than `--outside internet`, and stricter than `all`.
+    let reach = |rights: &LimitedTokenCreate| match rights.reaches_scope() {
+        true => (Outside::Internet, false),
+        false => (rights.outside.unwrap_or_default(), true),
+    };
     let has_more_vlans = new
         .vlans
         .iter()
@@ -149,7 +154,7 @@ pub(super) fn widened(old: &LimitedTokenCreate, new: &LimitedTokenCreate) -> Vec
         ("--bridge", had_scope && (has_more(&old.bridges, &new.bridges) || has_more_vlans)),
         ("--device", had_scope && has_more(&old.devices, &new.devices)),
         ("--forward", had_scope && has_more(&old.forwards, &new.forwards)),
-        ("--outside", new.outside < old.outside),
+        ("--outside", new.role != Role::Viewer && reach(new) < reach(old)),
         ("--max-life", is_raised(old.max_life, new.max_life)),
         ("--max-vms", is_raised(old.max_vms, new.max_vms)),
         ("--max-cpus", is_raised(old.max_cpus, new.max_cpus)),

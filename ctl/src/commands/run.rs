@@ -307,14 +307,14 @@ fn without_hint(mut failure: Failure) -> Failure {
 /// Adds the labels of the token's scope. What the user has not chosen yields to its limits.
 fn in_scope(
     context: &Context,
-    Session { scope, outside, max_life, .. }: Session,
+    Session { scope, outside, reaches_scope, max_life, .. }: Session,
     request: VmCreate,
     life: Life,
     chooses_outside: bool,
 ) -> Result<VmCreate, Failure> {
     let labels = scope.iter().chain(request.labels.iter()).map(|(key, value)| (key.to_owned(), value.to_owned()));
     let labels = Labels::try_from(BTreeMap::from_iter(labels)).map_err(|error| Failure::Usage(error.to_string()))?;
-    let outside = if chooses_outside { request.outside } else { outside };
+    let outside = if chooses_outside || reaches_scope { request.outside } else { outside };
     if let Some(most) = max_life.filter(|most| request.expires.is_none() && *most < life) {
         context.hint(&format!("the token lets the VM live for at most {most}"));
     }

@@ -100,9 +100,12 @@ pub(crate) fn patch(words: &[LabelChange]) -> Result<LabelPatch, Failure> {
 
 /// Joins the values of `--node-label`. An empty one stands for none.
 pub(super) fn required_labels(given: &[String]) -> Result<RequiredLabels, Failure> {
-    let text = given.join("\n");
-    let required = if text.trim().is_empty() { "".parse() } else { text.parse().and_then(|all| spelled(&all).parse()) };
-    required.map_err(|error| Failure::Usage(format!("--node-label: {error}")))
+    label_list(&given.join("\n")).map_err(|error| Failure::Usage(format!("--node-label: {error}")))
+}
+
+/// An empty text stands for none.
+pub(super) fn label_list(text: &str) -> Result<RequiredLabels, waifud_model::labels::LabelError> {
+    if text.trim().is_empty() { "".parse() } else { text.parse().and_then(|all| spelled(&all).parse()) }
 }
 
 /// A new name, as the last word or after `--as`.

@@ -1,7 +1,7 @@
 //! The rules of the firewall as table rows, and who reaches a VM as details.
 
 use crate::output::{Cell, Column, Details, Row, Style, Tone};
-use waifud_api::firewall::{NetRule, NetRuleSpec, VmAccess};
+use waifud_api::firewall::{NetRule, NetRuleSpec, NetStorage, StorageException, VmAccess};
 use waifud_model::firewall::{Service, spelled};
 
 /// The most VMs to name on one line.
@@ -35,6 +35,28 @@ impl Row for NetRule {
 
     fn name(&self) -> String {
         self.id.to_string()
+    }
+}
+
+impl Row for NetStorage {
+    const COLUMNS: &'static [Column] = &[Column::text("SERVER"), Column::text("CLOSED"), Column::text("OPEN-FOR")];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        // The VM of an exception may have been deleted.
+        let client = |one: &StorageException| {
+            let vm = one.vms.first().map(ToString::to_string).or_else(|| one.vm.map(|id| id.to_string()));
+            one.labels.as_ref().map(spelled).or(vm).unwrap_or_default()
+        };
+        let clients = Vec::from_iter(self.exceptions.iter().map(client)).join(" ");
+        vec![
+            self.name().into(),
+            style.words(&self.addresses).into(),
+            Cell::or_dash(Some(clients).filter(|all| !all.is_empty())),
+        ]
+    }
+
+    fn name(&self) -> String {
+        self.storage.to_string()
     }
 }
 

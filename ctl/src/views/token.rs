@@ -126,7 +126,10 @@ fn limits(token: &LimitedTokenCreate, style: &Style) -> impl Iterator<Item = Str
         ("cpus", token.max_cpus.map(|most| most.to_string())),
         ("memory", token.max_memory.map(|most| style.size(most))),
         ("disk", token.max_disk.map(|most| style.size(most))),
-        ("outside", (!token.outside.is_all()).then(|| token.outside.to_string())),
+        (
+            "outside",
+            token.outside.map(|most| most.to_string()).or(token.reaches_scope().then(|| "internet+scope".to_owned())),
+        ),
         ("life", token.max_life.map(|most| most.to_string())),
     ];
     let devices = token.devices.iter().map(|name| format!("device={name}"));

@@ -6,6 +6,7 @@
 //!   guest ──> the host            DHCP, DNS on the gateway, ICMP; else refused
 //!   guest ──> 169.254.0.0/16      metadata, through the mesh's interface; else refused
 //!   guest ──> other nodes         ICMP; else refused: guests arrive there under the address of their own node
+//!   guest ──> NFS and Ceph ports  of the servers of pools and targets: refused. An exception opens them, also on a node
 //!   guest ──> closed networks     answers; else refused
 //!   guest ──> anywhere else       yes; under the host's address if the destination has no route back
 //!   anywhere ──> guest            answers; guests of other nodes and laptops, through the mesh; networks in
@@ -37,6 +38,8 @@
 //! reply. What a guest sends to the host itself is also checked before other programs can redirect it (`dstnat - 5`):
 //! otherwise, guests would reach every port that Docker publishes.
 
+mod storage;
+
 use super::{
     NetworkError,
     forwards::MARK,
@@ -46,9 +49,10 @@ use super::{
 };
 use askama::Template;
 use ipnet::Ipv4Net;
-use std::{collections::BTreeSet, future, net::Ipv4Addr, process::Stdio, time::Duration};
+use std::{future, net::Ipv4Addr, process::Stdio, time::Duration};
 use tokio::{io::AsyncWriteExt, process::Command, sync::watch};
 use waifud_model::{
+    firewall::Closed,
     hardware::{BRIDGES_MAX, bridge_mac},
     network,
 };
@@ -101,6 +105,7 @@ table inet waifud {
 		elements = { {% for net in closed %}{% if !loop.first %}, {% endif %}{{ net }}{% endfor %} }
 	}
 {%- endif %}
+{{ storage }}
 	chain prerouting {
 		type filter hook prerouting priority dstnat - 5; policy accept;
 		iifname "{{ bridge }}" fib daddr type local ct mark & {{ self::MARK }} == 0 jump guest_to_host
@@ -144,6 +149,7 @@ table inet waifud {
 		ip daddr {{ gateway }} tcp dport 53 accept
 		ip daddr {{ gateway }} ct status dnat meta l4proto { tcp, udp } th dport {{ names }} accept
 		ip protocol icmp accept
+		jump to_storage
 		reject with icmpx admin-prohibited
 	}
 	chain mesh_to_host {
@@ -173,6 +179,7 @@ table inet waifud {
 		ip daddr {{ link_local }} goto guest_to_metadata
 		ct direction reply accept
 		oifname { "{{ bridge }}", "{{ mesh }}" } accept
+		jump to_storage
 		ip daddr @nodes ip protocol != icmp reject with icmpx admin-prohibited
 {%- if !closed.is_empty() %}
 		ip daddr @closed reject with icmpx admin-prohibited
@@ -282,6 +289,7 @@ struct Ruleset<'a> {
     /// Networks that may open connections to guests.
     friends: &'a [Ipv4Net],
     nodes: Vec<Ipv4Addr>,
+    storage: String,
     /// Networks that guests must not reach.
     closed: Vec<Ipv4Net>,
     /// tailscaled's interface, if machines behind it may open connections to guests.
@@ -297,20 +305,20 @@ struct Ruleset<'a> {
 pub(super) struct Firewall {
     pub(super) layout: NetworkLayout,
     pub(super) access: Access,
-    /// The addresses of all nodes, with their gateways. They change while the node runs.
-    pub(super) nodes: watch::Receiver<BTreeSet<Ipv4Addr>>,
+    /// It changes while the node runs.
+    pub(super) closed: watch::Receiver<Closed>,
 }
 
 impl Firewall {
     /// Applies the ruleset; it replaces the previous one.
     pub(super) async fn apply(&mut self) -> Result<(), NetworkError> {
-        let nodes = self.nodes.borrow_and_update().clone();
-        nft(&["-f", "-"], &ruleset(&self.layout, &self.access, &nodes)).await.map(drop)
+        let closed = self.closed.borrow_and_update().clone();
+        nft(&["-f", "-"], &ruleset(&self.layout, &self.access, &closed)).await.map(drop)
     }
 
-    /// Waits until the nodes have other addresses than those last applied.
+    /// Waits until something else is closed than what was last applied.
     pub(super) async fn outdated(&mut self) {
-        if self.nodes.changed().await.is_err() {
+        if self.closed.changed().await.is_err() {
             // Nobody follows the addresses any more.
             future::pending().await
         }
@@ -318,7 +326,8 @@ impl Firewall {
 }
 
 /// The ruleset as one transaction for `nft -f`.
-pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, nodes: &BTreeSet<Ipv4Addr>) -> String {
+pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, closed: &Closed) -> String {
+    let nodes = &closed.nodes;
     // Masquerading does not help for multicast and broadcast.
     let groups = [Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4), Ipv4Net::from(Ipv4Addr::BROADCAST)];
     let direct = [layout.cluster].into_iter().chain(layout.no_masquerade.iter().copied()).chain(groups);
@@ -340,6 +349,7 @@ pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, nodes: &BTreeSet<
         direct: direct.map(|net| net.trunc()).collect(),
         friends: &layout.no_masquerade,
         nodes: nodes.iter().copied().collect(),
+        storage: storage::render(closed, !access.closed.is_empty()),
         closed: access.closed.iter().map(Ipv4Net::trunc).collect(),
         tailscale: access.tailscale.then_some(TAILSCALE),
         cards: card_ranges(),

@@ -28,6 +28,7 @@ mod addresses;
 mod calls;
 mod dnsmasq;
 mod docker;
+pub mod exposed;
 pub mod fake;
 mod filter;
 mod firewall;

@@ -40,7 +40,7 @@ use virt::{
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_common::mutex::lock;
 use waifud_macros::async_trait;
-use waifud_model::{ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
+use waifud_model::{firewall::Closed, ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
 
 /// The lease time if the network does not define one: dnsmasq's default of one hour.
 const LEASE_S: u64 = 60 * 60;
@@ -83,10 +83,10 @@ pub enum Setup {
 impl LibvirtNetwork {
     /// Creates the value; nothing is set up before [`Self::ensure`].
     pub fn new(uri: &str, layout: NetworkLayout) -> Self {
-        let (_, nodes) = watch::channel(BTreeSet::new());
+        let (_, closed) = watch::channel(Closed::default());
         Self {
             calls: Calls::new(uri),
-            firewall: Firewall { layout, access: Access::default(), nodes },
+            firewall: Firewall { layout, access: Access::default(), closed },
             upkeep: Mutex::default(),
             problems: NetworkProblems::default(),
             unconfirmed: Mutex::default(),
@@ -98,9 +98,9 @@ impl LibvirtNetwork {
     /// Sets what an administrator allows and forbids, and the addresses of all `nodes`, whose services are closed to
     /// guests. When the addresses change, the packet filter follows.
     #[must_use]
-    pub fn with_access(mut self, access: Access, nodes: watch::Receiver<BTreeSet<Ipv4Addr>>) -> Self {
+    pub fn with_access(mut self, access: Access, closed: watch::Receiver<Closed>) -> Self {
         self.firewall.access = access;
-        self.firewall.nodes = nodes;
+        self.firewall.closed = closed;
         self
     }
 

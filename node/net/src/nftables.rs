@@ -57,21 +57,28 @@ pub(super) fn generation() -> io::Result<u32> {
 
 /// When a table was last deleted, as `nft flush ruleset` does. If the kernel cannot tell, the value never changes.
 pub fn deletions() -> watch::Receiver<Instant> {
-    let (deleted, receiver) = watch::channel(Instant::now());
+    announced(NETLINK_NETFILTER, CHANGES, &[DELETE_TABLE])
+}
+
+/// When the kernel last sent a message of one of these kinds to a group of netlink.
+pub(super) fn announced(protocol: isize, group: u32, kinds: &'static [u16]) -> watch::Receiver<Instant> {
+    let (heard, receiver) = watch::channel(Instant::now());
     waifud_tasks::spawn(async move {
         tokio::select! {
-            Err(error) = listen(&deleted) => tracing::warn!(%error, "could not follow the changes of the packet filter"),
-            () = deleted.closed() => {}
+            Err(error) = listen(protocol, group, kinds, &heard) => {
+                tracing::warn!(%error, "could not follow the changes of the host's network");
+            }
+            () = heard.closed() => {}
         }
-        deleted.closed().await;
+        heard.closed().await;
     });
     receiver
 }
 
-async fn listen(deleted: &watch::Sender<Instant>) -> io::Result<()> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+async fn listen(protocol: isize, group: u32, kinds: &[u16], heard: &watch::Sender<Instant>) -> io::Result<()> {
+    let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
-    socket.add_membership(CHANGES)?;
+    socket.add_membership(group)?;
     #[expect(unsafe_code, reason = "tokio requires a guarantee that the descriptor stays valid")]
     // SAFETY: the socket is open, is owned by the `AsyncFd` from here on, and nothing closes or replaces its descriptor.
     let socket = unsafe { AsyncFd::register(socket) }?;
@@ -79,18 +86,18 @@ async fn listen(deleted: &watch::Sender<Instant>) -> io::Result<()> {
     loop {
         part.clear();
         let read = socket.async_io(tokio::io::Interest::READABLE, |socket| socket.recv(&mut part, MSG_DONTWAIT)).await;
-        // If messages were lost, one of them may have been of a table.
-        let mut is_of_table = read.as_ref().is_err_and(|error| error.raw_os_error() == Some(ENOBUFS));
-        if !is_of_table {
+        // If messages were lost, one of them may have been of these kinds.
+        let mut is_wanted = read.as_ref().is_err_and(|error| error.raw_os_error() == Some(ENOBUFS));
+        if !is_wanted {
             read?;
         }
         let mut rest = part.as_slice();
         while let Ok(message) = NetlinkBuffer::new_checked(rest) {
-            is_of_table |= message.message_type() == DELETE_TABLE;
+            is_wanted |= kinds.contains(&message.message_type());
             rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
         }
-        if is_of_table {
-            deleted.send_replace(Instant::now());
+        if is_wanted {
+            heard.send_replace(Instant::now());
         }
     }
 }

@@ -31,7 +31,7 @@ use crate::{
     config::Config,
     doctor::{FilesProbe, NodeDoctor},
     facts::{self, Facts},
-    guests::forwards::Networks,
+    guests::{self, forwards::Networks},
     host::{clock, layout::Layout, memory, systemd, threads::PeerThread, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
@@ -364,6 +364,7 @@ impl LocalNode {
             self.identity.clone(),
             periodic.clone(),
         )));
+        until_stop(Box::pin(guests::addresses::publish(consensus.clone(), gossip.clone(), periodic.clone())));
 
         if record.is_witness() {
             let ended = end::wait_for_end(&mut known, stop).await;

@@ -4,7 +4,6 @@
 //! status shows that.
 
 mod network_probe;
-mod node_addresses;
 
 use super::{
     ports::{links::PeerLinks, members::RecordedMembers, reconcile::GossipObservations},
@@ -12,7 +11,7 @@ use super::{
 };
 use crate::{
     config::Config,
-    guests::firewall::Keeper,
+    guests::{closed::Follower, firewall::Keeper, storage_servers::Finder},
     host::layout::Layout,
     images::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
 };
@@ -61,7 +60,8 @@ pub enum WorkloadError {
 pub(super) struct Workload {
     hypervisor: Arc<Libvirt>,
     network: JoinHandle<()>,
-    node_addresses: JoinHandle<()>,
+    closed: JoinHandle<()>,
+    storage_servers: JoinHandle<()>,
     network_probe: Arc<NetworkProbe>,
     firewall: Arc<Keeper>,
     firewall_task: JoinHandle<()>,
@@ -99,15 +99,16 @@ impl Workload {
             places: Some(waifud_storage::volumes::DiskPlaces::beside(&layout.volumes())),
             ..LibvirtConfig::system(cluster.id)
         })?);
-        let (nodes, node_addresses) =
-            node_addresses::follow(consensus.clone(), gossip.peers().observed_addresses()).await;
         let guests = network_layout(config, cluster, record);
         let dir = layout.cluster().root().to_owned();
+        let finder = Finder::new(config, layout, consensus.clone());
+        let links = (consensus.clone(), gossip.clone());
+        let closed = Follower::new(record.id, config, dir.clone(), links, observer.observed(), finder.found()).await;
         let is_drill = layout.drill().exists();
         let firewall =
             Arc::new(Keeper::new(record.id, guests.clone(), consensus.clone(), observer.observed(), dir, is_drill));
         let network = LibvirtNetwork::new(&config.hypervisor.uri, guests).with_rules(firewall.clone());
-        let network = Arc::new(network.with_access(access(config), nodes));
+        let network = Arc::new(network.with_access(access(config), closed.closed()));
         let network_probe = Arc::new(NetworkProbe(network.clone()));
         let network_task = keep_network(network.clone(), hypervisor.clone());
         let machine = Machine {
@@ -142,7 +143,8 @@ impl Workload {
         let workload = Self {
             hypervisor,
             network: waifud_tasks::spawn(network_task),
-            node_addresses,
+            closed: waifud_tasks::spawn(closed.run(periodic.clone())),
+            storage_servers: waifud_tasks::spawn(finder.run(periodic.clone())),
             network_probe,
             firewall_task: waifud_tasks::spawn(Arc::clone(&firewall).run(periodic.clone())),
             firewall,
@@ -172,7 +174,8 @@ impl Workload {
     pub(super) fn stop(self) {
         self.network.abort();
         self.firewall_task.abort();
-        self.node_addresses.abort();
+        self.closed.abort();
+        self.storage_servers.abort();
         self.base_images_task.abort();
         self.image_copier.abort();
         self.garbage.abort();

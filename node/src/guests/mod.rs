@@ -10,7 +10,9 @@
 //! The mesh's interface, rules and routes stay when the daemon stops. After a restart, traffic continues as soon as the data
 //! plane has taken over the interface.
 
+pub(crate) mod addresses;
 pub(crate) mod cache;
+pub(crate) mod closed;
 pub(crate) mod documents;
 pub(crate) mod end_lease;
 pub(crate) mod firewall;
@@ -21,4 +23,5 @@ pub(crate) mod lan;
 pub(crate) mod mesh;
 pub(crate) mod mesh_probe;
 pub(crate) mod stop_guests;
+pub(crate) mod storage_servers;
 pub(crate) mod usage;

@@ -8,6 +8,7 @@ pub mod images;
 pub mod mounts;
 pub mod owner;
 pub mod room;
+pub mod servers;
 pub mod volumes;
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ fn missing(dir: &Path, fstab: &[u8], mountinfo: &[u8]) -> Option<PathBuf> {
     points.find(|point| dir.starts_with(point) && !mounted.contains(point))
 }
 
-fn field(line: &[u8], nth: usize) -> Option<PathBuf> {
+pub(crate) fn field(line: &[u8], nth: usize) -> Option<PathBuf> {
     line.split(|byte| matches!(byte, b' ' | b'\t')).filter(|field| !field.is_empty()).nth(nth).map(unescaped)
 }
 

@@ -52,7 +52,11 @@ async fn groups_gain_no_rights_unnoticed() -> Result<()> {
     prepare(&cluster, &targets)?;
     ctl(&cluster, "cluster sso map admins --role admin")?;
     ctl(&cluster, "cluster sso map web --role operator --scope team=web --max-vms 3")?;
-    refused(&cluster, "cluster sso map web --role operator --replace", "--scope without team=web, --max-vms")?;
+    refused(
+        &cluster,
+        "cluster sso map web --role operator --replace",
+        "--scope without team=web, --outside, --max-vms",
+    )?;
     refused(&cluster, "cluster sso map web --max-vms 4", "allowed more: --max-vms.")?;
     refused(&cluster, "cluster sso map web --scope team=db", "allowed more: --scope without team=web.")?;
     refused(&cluster, "cluster sso map others --role operator --max-vms 4", "scope")?;

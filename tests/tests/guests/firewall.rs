@@ -1,5 +1,6 @@
 //! Rules between real guests, through moves, failovers and faults of their hosts.
 
+mod hosts;
 mod outside;
 mod speed;
 

@@ -82,7 +82,8 @@ async fn guest_that_does_not_start_returns(cluster: &Cluster) -> Result<()> {
     refused(cluster, 1, &words("migrate other --to n2 --restart"), "did not start on n2, and has moved to n1")?;
     wait("its guest on the old node", async || other.process(cluster)).await?;
     let moves = ctl(cluster, 1, &words("task list --all kind=migration object=vm/other -o name"))?;
-    refused(cluster, 1, &["task", "wait", moves.lines().next().unwrap_or_default()], "did not start on n2")?;
+    let has_failed = |task| refused(cluster, 1, &["task", "wait", task], "did not start on n2").is_ok();
+    assert!(moves.lines().any(has_failed), "{moves}");
     super::cells::expect(cluster, &other, "a").await?;
     ctl(cluster, 1, &words("set other --multiqueue no"))?;
     refused(cluster, 1, &words("node evacuate n1 --restart --yes"), "this guest fails here")?;

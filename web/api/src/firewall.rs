@@ -5,8 +5,8 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
-    firewall::{Allow, Knock, Outside, Rule, Service, Source},
-    ids::RuleId,
+    firewall::{Allow, Knock, Outside, Rule, Service, Source, Storage},
+    ids::{RuleId, VmId},
     labels::Labels,
     name::VmName,
 };
@@ -119,7 +119,7 @@ pub struct NetRulesChanged {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct NetCheckQuery {
-    /// Who connects: a VM, a node or an IPv4 address.
+    /// Who connects: a VM, a node, a laptop or an IPv4 address.
     pub from: String,
     /// A VM or an IPv4 address.
     pub to: String,
@@ -133,11 +133,64 @@ pub struct NetCheckQuery {
 pub struct NetCheck {
     /// Whether it passes.
     pub allowed: bool,
+    /// It passes only if this is true, which the cluster cannot see: `10.1.0.9 has a route to 10.77.0.2`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub condition: Option<String>,
     /// The rule or the setting that decides, as a sentence.
     pub reason: String,
     /// What else may stop it; or how to allow it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// The command that does what the note says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+}
+
+/// An NFS server of a pool or a backup target, or the servers of Ceph. Their NFS or Ceph ports are closed to VMs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetStorage {
+    /// The address of the NFS server, or `ceph`.
+    #[schema(value_type = String)]
+    pub storage: Storage,
+    /// The addresses that are closed. Empty if no pool or target is there now.
+    #[schema(value_type = Vec<String>)]
+    pub addresses: Vec<std::net::Ipv4Addr>,
+    /// Who may use it all the same. A token with a scope sees those of its VMs.
+    pub exceptions: Vec<StorageException>,
+}
+
+/// VMs that may use a server of the storage. It has either `labels` or `vm`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StorageException {
+    /// An administrator has opened it for the VMs with all of these labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
+    pub labels: Option<Labels>,
+    /// The id of a VM that had a connection when the ports were closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub vm: Option<VmId>,
+    /// The names of the VMs that it applies to, sorted.
+    #[schema(value_type = Vec<String>)]
+    pub vms: Vec<VmName>,
+}
+
+/// An exception to add or to delete.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StorageExceptionChange {
+    /// The address of an NFS server, or `ceph`.
+    #[schema(value_type = String)]
+    pub storage: Storage,
+    /// True adds the exception, and false deletes it.
+    pub open: bool,
+    /// The labels that its VMs must all have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
+    pub labels: Option<Labels>,
+    /// To delete that of one VM: its name or id, in place of `labels`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<String>,
 }
 
 /// Who can reach a VM at its address, besides the nodes and the clients of its forwards.

@@ -223,6 +223,9 @@ pub const NET_FORWARD: &str = "/api/v1/net/forwards/{id}";
 pub const NET_RULES: &str = "/api/v1/net/rules";
 /// `GET` gives a [`NetCheck`](crate::firewall::NetCheck).
 pub const NET_CHECK: &str = "/api/v1/net/check";
+/// `GET` lists [`NetStorage`](crate::firewall::NetStorage); `POST` takes a
+/// [`StorageExceptionChange`](crate::firewall::StorageExceptionChange), and gives the same list.
+pub const NET_STORAGE: &str = "/api/v1/net/storage";
 /// `GET` gives a [`VmAccess`](crate::firewall::VmAccess).
 pub const VM_ACCESS: &str = "/api/v1/vms/{name}/access";
 /// `GET` gives the answering host's [`ForwardObstacle`](crate::forward::ForwardObstacle).

@@ -36,6 +36,9 @@ pub struct Session {
     #[serde(default, skip_serializing_if = "Outside::is_all")]
     #[schema(value_type = String)]
     pub outside: Outside,
+    /// Whether those VMs also reach the others of its scope.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reaches_scope: bool,
     /// The longest life of those VMs, such as `2h`. Absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]

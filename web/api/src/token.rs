@@ -133,10 +133,11 @@ pub struct LimitedTokenCreate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub forwards: Vec<Grant>,
-    /// The most that the token's new VMs may reach: `internet` or `none`. This and `max_life` need feature level 4.
-    #[serde(default, skip_serializing_if = "Outside::is_all")]
+    /// The most that the token's new VMs may reach: `all`, `internet` or `none`. This and `max_life` need feature level 4. From
+    /// level 5, the default for an operator with a scope and without bridges is the internet and the VMs of the scope.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String)]
-    pub outside: Outside,
+    pub outside: Option<Outside>,
     /// The longest life of those VMs, counted from their creation, such as `2h`. The token then cannot protect a VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -158,6 +159,18 @@ pub struct LimitedTokenCreate {
     pub max_disk: Option<ByteSize>,
 }
 
+impl LimitedTokenCreate {
+    /// Whether its VMs reach only the internet and each other, unless it has `outside`.
+    pub fn is_confined_by_default(&self) -> bool {
+        self.role == Role::Operator && self.scope.is_some() && self.bridges.is_empty() && self.vlans.is_empty()
+    }
+
+    /// Whether that default applies.
+    pub fn reaches_scope(&self) -> bool {
+        self.outside.is_none() && self.is_confined_by_default()
+    }
+}
+
 impl From<ApiTokenCreate> for LimitedTokenCreate {
     fn from(ApiTokenCreate { role, description, valid_seconds, scope }: ApiTokenCreate) -> Self {
         Self {
@@ -169,7 +182,7 @@ impl From<ApiTokenCreate> for LimitedTokenCreate {
             vlans: BTreeMap::new(),
             devices: Vec::new(),
             forwards: Vec::new(),
-            outside: Outside::All,
+            outside: None,
             max_life: None,
             max_vms: None,
             max_cpus: None,
@@ -247,6 +260,9 @@ pub struct ApiToken {
     #[serde(default, skip_serializing_if = "Outside::is_all")]
     #[schema(value_type = String)]
     pub outside: Outside,
+    /// Whether those VMs also reach the others of its scope.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reaches_scope: bool,
     /// The longest life of those VMs, such as `2h`. Absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -270,7 +286,7 @@ pub struct ApiToken {
 impl From<ApiToken> for LimitedTokenCreate {
     /// A request for a token with the same rights.
     fn from(token: ApiToken) -> Self {
-        Self {
+        let request = Self {
             role: token.role,
             description: token.description,
             valid_seconds: None,
@@ -279,12 +295,14 @@ impl From<ApiToken> for LimitedTokenCreate {
             vlans: token.vlans,
             devices: token.devices,
             forwards: token.forwards,
-            outside: token.outside,
+            outside: None,
             max_life: token.max_life,
             max_vms: token.max_vms,
             max_cpus: token.max_cpus,
             max_memory: token.max_memory,
             max_disk: token.max_disk,
-        }
+        };
+        let is_default = token.reaches_scope || (token.outside.is_all() && !request.is_confined_by_default());
+        Self { outside: (!is_default).then_some(token.outside), ..request }
     }
 }

@@ -299,6 +299,7 @@ pub(crate) mod tests {
             max_loss: Default::default(),
             backup_without: Default::default(),
             outside: Default::default(),
+            also_reaches: Default::default(),
             passive: false,
             expires_at: None,
             expiry_waits: false,

@@ -291,6 +291,7 @@ fn token_json_is_stable() {
         vlans: Default::default(),
         forwards: Vec::new(),
         outside: Default::default(),
+        reaches_scope: false,
         max_life: None,
     };
     let made = ApiTokenCreated { token: "secret".to_owned(), info };

@@ -43,6 +43,7 @@ pub(crate) mod shutdown;
 pub(crate) mod sign_in;
 pub(crate) mod snapshots;
 pub(crate) mod sso;
+pub(crate) mod storage_access;
 pub(crate) mod template_change;
 pub(crate) mod template_delete;
 pub(crate) mod template_spread;

@@ -52,6 +52,7 @@ pub(crate) async fn show(app: &App, Caller { actor, role, scope }: Caller, cooki
         cookie,
         ends_at_sign_out,
         expires_at,
+        reaches_scope: limits.reaches_scope,
         outside,
         max_life,
     })

@@ -12,6 +12,7 @@ use waifud_control::{
 use waifud_model::{
     command::Command,
     expiry::Life,
+    firewall::Outside,
     ids::TokenId,
     labels::Labels,
     level,
@@ -73,12 +74,14 @@ pub(super) fn rights(app: &App, request: &LimitedTokenCreate) -> Result<(Scope, 
         let why = "at least one label; leave it out for all VMs".to_owned();
         return Err(ControlError::Field { field: "scope", why }.into());
     }
+    let reaches_scope = request.reaches_scope() && app.consensus.check_level(level::FIFTH).is_ok();
     let limits = TokenLimits {
         bridges: request.bridges.iter().cloned().collect(),
         vlans: request.vlans.clone(),
         devices: request.devices.iter().cloned().collect(),
         forwards: request.forwards.iter().copied().collect(),
-        outside: request.outside,
+        outside: if reaches_scope { Outside::Internet } else { request.outside.unwrap_or_default() },
+        reaches_scope,
         life: if let Some(Life::Seconds(seconds)) = request.max_life { Some(seconds) } else { None },
         quota: Quota {
             vms: request.max_vms,

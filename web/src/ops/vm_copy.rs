@@ -20,6 +20,7 @@ use waifud_model::{
     failover::FailoverPolicy,
     hardware::{CardMacs, Firmware},
     ids::{Generation, SnapshotId, VmId},
+    labels::RequiredLabels,
     level,
     name::{SnapshotName, TemplateName},
     storage::DiskSet,
@@ -76,7 +77,11 @@ pub(crate) async fn to_vm(
         spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
         spec.protected = false;
         spec.passive = !query.active && is_passive(app, &spec);
-        spec.outside = spec.outside.max(limits.outside);
+        if !limits.lets_reach(&caller.scope, &spec.also_reaches) {
+            let own = RequiredLabels::of(caller.scope.labels()).filter(|_| limits.reaches_scope);
+            spec.also_reaches = own.unwrap_or_default();
+        }
+        limits.confine(&caller.scope, &mut spec);
         // A snapshot may be from before the VM was on Ceph.
         if spec.disks().any(|(pool, _)| vm.spec.disks().all(|(present, _)| present != pool)) {
             spec.failover = FailoverPolicy::Manual;

@@ -253,9 +253,9 @@ async fn decide(
     if request.memory_max.is_none() && limits.quota.memory.is_some() {
         plan.spec.hardware.memory_max = None;
     }
-    if request.outside.is_all() && !limits.outside.is_all() {
-        plan.spec.outside = limits.outside;
-        plan.warnings.push(format!("outside: the token sets it to {}", limits.outside));
+    if request.outside.is_all() && limits.confine(scope, &mut plan.spec) {
+        let also = if limits.reaches_scope { format!(", and the VMs with {scope}") } else { String::new() };
+        plan.warnings.push(format!("outside: the token sets it to {}{also}", limits.outside));
     }
     Ok((plan, decision))
 }

@@ -89,6 +89,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         platform::choose(&mut spec.hardware, &import.cpu_model, None, node, &Platform::common(&nodes));
     }
     platform::equip(&mut spec.hardware, app.consensus.applied().borrow().level, Default::default());
+    super::vm_change::limits(app, &caller.actor).await?.confine(&caller.scope, &mut spec);
     let create = CreateVm {
         id: VmId::from_random(draw(app.random.as_ref())),
         name: import.name.clone(),

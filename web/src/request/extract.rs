@@ -89,7 +89,10 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
                 Ok(_) => return Err(Failure::Parameters(errors)),
                 Err(why) => {
                     let count = pairs.len();
-                    let Some((name, why)) = why.split_once(": ") else { return Err(Failure::Query(why)) };
+                    let Some((name, why)) = why.split_once(": ") else {
+                        // A required parameter that was wrong is missing now.
+                        return Err(if errors.is_empty() { Failure::Query(why) } else { Failure::Parameters(errors) });
+                    };
                     pairs.retain(|pair| pair.split('=').next() != Some(name));
                     errors.push(FieldError { field: name.to_owned(), message: plain(why) });
                     // A required parameter is missing, or the name was encoded.

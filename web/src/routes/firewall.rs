@@ -1,9 +1,9 @@
-//! `/net/rules`, `/net/check` and a VM's `access`: the firewall between VMs.
+//! `/net/rules`, `/net/check`, `/net/storage` and a VM's `access`: the firewall between VMs.
 
 use crate::{
     app::App,
-    auth::roles::{Operator, Viewer},
-    ops::{answer::changed, firewall},
+    auth::roles::{Admin, Operator, Viewer},
+    ops::{answer::changed, firewall, storage_access},
     problem::Failure,
     request::{extract::Query, idempotency::KeyedJson, lookup::look_up, vm_ref::VmRef},
     view::{self, firewall::Seen},
@@ -11,7 +11,9 @@ use crate::{
 use axum::{Json, extract::State, response::Response};
 use http::StatusCode;
 use waifud_api::{
-    firewall::{NetCheck, NetCheckQuery, NetRule, NetRulesChange, NetRulesChanged, VmAccess},
+    firewall::{
+        NetCheck, NetCheckQuery, NetRule, NetRulesChange, NetRulesChanged, NetStorage, StorageExceptionChange, VmAccess,
+    },
     problem::Problem,
     vm_change::DryRunQuery,
 };
@@ -48,6 +50,24 @@ pub(super) async fn check(
     Query(query): Query<NetCheckQuery>,
 ) -> Result<Json<NetCheck>, Failure> {
     view::net_check::check(&app, &caller.scope, query).await.map(Json)
+}
+
+/// List the servers of pools and backup targets, whose NFS or Ceph ports are closed to VMs, and the exceptions.
+#[utoipa::path(get, path = "/api/v1/net/storage", tag = "net", operation_id = "list_net_storage",
+    responses((status = 200, body = Vec<NetStorage>)))]
+pub(super) async fn storage(Viewer(caller): Viewer, State(app): State<App>) -> Result<Json<Vec<NetStorage>>, Failure> {
+    storage_access::list(&app, &caller.scope).await.map(Json)
+}
+
+/// Add or delete an exception by which VMs use a server of a pool or a backup target.
+#[utoipa::path(post, path = "/api/v1/net/storage", tag = "net", operation_id = "change_net_storage",
+    request_body = StorageExceptionChange, responses((status = 200, body = Vec<NetStorage>)))]
+pub(super) async fn change_storage(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    KeyedJson { key, body }: KeyedJson<StorageExceptionChange>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, storage_access::change(&app, &caller.author(key), body).await?))
 }
 
 /// Show who can reach a VM.

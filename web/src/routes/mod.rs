@@ -120,6 +120,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(forwards::obstacle))
         .routes(routes!(firewall::list, firewall::change))
         .routes(routes!(firewall::check))
+        .routes(routes!(firewall::storage, firewall::change_storage))
         .routes(routes!(firewall::access))
         .routes(routes!(tokens::list, tokens::create))
         .routes(routes!(tokens::revoke))

@@ -1,192 +1,238 @@
-//! Says whether the firewall lets a connection pass, and why.
+//! Says whether a connection arrives, and why. A yes that depends on something which the cluster cannot see has a condition.
+
+mod ends;
+mod hosts;
 
 use super::firewall::{Seen, behind};
-use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
-use std::net::{IpAddr, Ipv4Addr};
+use crate::{app::App, problem::Failure};
+use ends::End;
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
 use waifud_api::firewall::{NetCheck, NetCheckQuery};
-use waifud_control::error::ControlError;
+use waifud_control::{error::ControlError, ports::Observed};
 use waifud_model::{
-    firewall::{Decision, Knock, Reason, spelled},
-    forward::Forward,
-    name::VmName,
-    network,
+    firewall::{Decision, Knock, Outside, Reason, StorageAccess, spelled},
+    forward::{Forward, ForwardTarget},
+    mesh::NetPeer,
     node::Node,
+    observed::VmState,
     scope::Scope,
-    vm::Vm,
+    state::ClusterInfo,
+    vm::{Desired, Vm},
 };
 
-enum End {
-    Vm(Box<Vm>),
-    /// A node, and the address by which it was named.
-    Node(Box<Node>, Option<Ipv4Addr>),
-    Address(Ipv4Addr),
+/// All that an answer is made from.
+struct World {
+    seen: Seen,
+    scope: Scope,
+    observed: Arc<Observed>,
+    level: u32,
+    cluster: Option<ClusterInfo>,
+    nodes: Vec<Node>,
+    laptops: Vec<NetPeer>,
+    forwards: Vec<Forward>,
+    storage_access: Vec<StorageAccess>,
 }
 
-fn answer(allowed: bool, reason: impl Into<String>, note: Option<&str>) -> NetCheck {
-    NetCheck { allowed, reason: reason.into(), note: note.map(str::to_owned) }
+fn yes(reason: impl Into<String>) -> NetCheck {
+    NetCheck { allowed: true, condition: None, reason: reason.into(), note: None, command: None }
+}
+
+fn no(reason: impl Into<String>) -> NetCheck {
+    NetCheck { allowed: false, ..yes(reason) }
+}
+
+fn provided(check: NetCheck, condition: Option<String>) -> NetCheck {
+    let both = Vec::from_iter(check.condition.iter().cloned().chain(condition)).join(", and ");
+    NetCheck { condition: (check.allowed && !both.is_empty()).then_some(both), ..check }
 }
 
 pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Result<NetCheck, Failure> {
-    let seen = Seen::read(app, scope).await?;
-    let from = end(app, scope, &seen, "from", &query.from).await?;
-    let to = end(app, scope, &seen, "to", &query.to).await?;
-    let forwards = app.consensus.read(|view| view.forwards()).await?;
-    let (mut check, mut nodes) = (None, Vec::new());
-    if let Some((forward, knock)) =
-        forwards.iter().find_map(|forward| Some((forward, inner(forward, &to, query.port)?)))
-    {
-        let vms = seen.vms.iter().filter(|vm| forward.reaches(vm)).inspect(|vm| nodes.push(vm.node));
-        // Any of its VMs may get the connection.
-        check = vms.map(|vm| forwarded(&seen, scope, &from, forward, vm, knock)).min_by_key(|check| check.allowed);
-    }
-    let Some(mut check) = check.or_else(|| direct(&seen, scope, &from, &to, query.port)) else {
+    let (seen, own_scope, observed) = (Seen::read(app, scope).await?, scope.clone(), app.observed());
+    let world = app.consensus.read(move |view| {
+        Ok(World {
+            seen,
+            scope: own_scope,
+            observed,
+            level: view.level()?,
+            cluster: view.cluster()?,
+            nodes: view.nodes()?,
+            laptops: view.net_peers()?,
+            forwards: view.forwards()?,
+            storage_access: view.settings()?.storage_access,
+        })
+    });
+    let world = world.await?;
+    let from = world.end(app, "from", &query.from).await?;
+    let to = world.end(app, "to", &query.to).await?;
+    let mut nodes = Vec::new();
+    let forward = world.forwards.iter().find_map(|forward| Some((forward, world.inner(forward, &to, query.port)?)));
+    let check = match forward {
+        Some((forward, knock)) => {
+            nodes.extend(world.seen.vms.iter().filter(|vm| forward.reaches(vm)).map(|vm| vm.node));
+            Some(world.forwarded(&from, &to, forward, knock))
+        }
+        None => world.direct(&from, &to, query.port),
+    };
+    let Some(mut check) = check else {
         return Err(ControlError::Field { field: "to", why: "at least one end must be a VM".to_owned() }.into());
     };
-    nodes.extend([from, to].iter().filter_map(|end| if let End::Vm(vm) = end { Some(vm.node) } else { None }));
-    check.note = behind(app, Some(&nodes)).await?.or(check.note);
+    nodes.extend([from, to].iter().filter_map(|end| match end {
+        End::Vm(vm) => Some(vm.node),
+        End::Node(node, _) => Some(node.id),
+        End::Address(_) => None,
+    }));
+    if let Some(note) = behind(app, Some(&nodes)).await? {
+        check = NetCheck { note: Some(note), command: None, ..check };
+        check = provided(check, Some("the hosts on its way are up".to_owned()));
+    }
     Ok(check)
 }
 
-/// What arrives at the VMs of a forward, if it takes this connection.
-fn inner(forward: &Forward, to: &End, knock: Knock) -> Option<Knock> {
-    let is_there = match to {
-        End::Address(address) => forward.at == Some(*address),
-        End::Node(node, Some(address)) => !node.subnet.contains(address) && forward.opens(*address),
-        End::Node(_, None) => forward.at.is_none(),
-        End::Vm(_) => false,
-    };
-    match (forward.ports.filter(|_| is_there), knock) {
-        (Some(ports), Knock::Port(port, protocol)) if protocol == ports.protocol && ports.outer.contains(port) => {
-            Some(Knock::Port(port - ports.outer.first + ports.inner.first, protocol))
-        }
-        _ => (is_there && forward.ports.is_none()).then_some(knock),
-    }
-}
-
-fn forwarded(seen: &Seen, scope: &Scope, from: &End, forward: &Forward, vm: &Vm, knock: Knock) -> NetCheck {
-    let client = match from {
-        End::Vm(from) => Some(from.ip),
-        End::Address(address) => Some(*address),
-        End::Node(node, named) => named.or(if let IpAddr::V4(own) = node.advertise.ip() { Some(own) } else { None }),
-    };
-    let of_vm = matches!(from, End::Vm(_)).then(|| direct(seen, scope, from, &End::Vm(vm.clone().into()), knock));
-    let check = match of_vm.flatten() {
-        _ if client.is_some_and(|client| !forward.admits(client)) => {
-            answer(false, "its --from is for other networks", None)
-        }
-        Some(check) => check,
-        None => answer(true, "forwards from outside always pass", None),
-    };
-    NetCheck { reason: format!("the forward {} leads to {}; {}", forward.opening(), vm.name, check.reason), ..check }
-}
-
-/// None if neither end is a VM.
-fn direct(seen: &Seen, scope: &Scope, from: &End, to: &End, knock: Knock) -> Option<NetCheck> {
-    for end in [from, to] {
-        if let End::Vm(vm) = end
-            && !vm.spec.hardware.cluster_card
-        {
-            let reason = format!("{} has no card in the cluster's network", vm.name);
-            return Some(answer(false, reason, Some("rules do not cover cards in the LAN")));
-        }
-    }
-    let ((source, sender), (target, receiver), note) = match (from, to) {
-        (End::Node(..), End::Vm(_)) => return Some(answer(true, "connections that a node opens always pass", None)),
-        (End::Vm(vm), End::Node(node, address)) => return Some(to_node(vm, node, *address, knock)),
-        (End::Vm(from), End::Vm(to)) => ((from.ip, from.name.to_string()), (to.ip, to.name.to_string()), None),
-        (End::Vm(from), End::Address(to)) => {
-            let note = "[network] closed on its node can still close that address";
-            ((from.ip, from.name.to_string()), (*to, to.to_string()), Some(note))
-        }
-        (End::Address(from), End::Vm(to)) => {
-            let note = "unless that address is a laptop's, it also needs a route, and to be in [network] no_masquerade";
-            ((*from, from.to_string()), (to.ip, to.name.to_string()), Some(note))
-        }
-        _ => return None,
-    };
-    let reason = match seen.policy.decide(source, target, knock) {
-        Decision::Passes(rules) if rules.is_empty() => return Some(answer(true, "no rule is in its way", note)),
-        Decision::Passes(rules) => {
-            let rules = Vec::from_iter(rules.iter().map(|rule| format!("\"{rule}\""))).join(" and ");
-            return Some(answer(true, format!("by the rule {rules}"), note));
-        }
-        Decision::Refused(Reason::Isolated(key)) => {
-            format!("the rule \"isolate {key}\" keeps {sender} and {receiver} apart")
-        }
-        Decision::Refused(Reason::Outside(outside)) => format!("{sender} has --outside {outside}"),
-        Decision::Refused(Reason::Drill) => {
-            return Some(answer(false, "the guests of a recovery drill reach only each other", None));
-        }
-        Decision::Refused(Reason::Closed) => format!("{receiver} accepts only what rules allow, and none allows this"),
-    };
-    Some(answer(false, reason, remedy(seen, from, to, knock).filter(|_| scope.is_whole()).as_deref()))
-}
-
-fn to_node(vm: &Vm, node: &Node, address: Option<Ipv4Addr>, knock: Knock) -> NetCheck {
-    let is_gateway = address == Some(network::gateway(node.subnet));
-    let pings = vm.spec.outside.is_all() || (is_gateway && node.id == vm.node);
-    match knock {
-        Knock::Port(53, _) if is_gateway => answer(true, "every gateway answers for names", None),
-        Knock::Ping if pings => answer(true, format!("{} answers ping", node.name), None),
-        Knock::Ping => answer(false, format!("{} has --outside {}", vm.name, vm.spec.outside), None),
-        Knock::Port(..) => answer(false, format!("{} is a node, whose own ports are closed to VMs", node.name), None),
-    }
-}
-
-/// A rule that would let it pass.
-fn remedy(seen: &Seen, from: &End, to: &End, knock: Knock) -> Option<String> {
-    let (End::Vm(to), Knock::Port(..)) = (to, knock) else { return None };
-    let from = match from {
-        End::Vm(from) if from.spec.passive => {
-            return Some(format!("no rule admits a passive VM by its labels: waifuctl set {} --passive no", from.name));
-        }
-        End::Vm(from) => spelled(&from.spec.labels),
-        End::Address(address) => address.to_string(),
-        End::Node(..) => return None,
-    };
-    let labels = spelled(&to.spec.labels);
-    let is_plain =
-        |text: &&String| !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "=,._-/".contains(c));
-    if ![&labels, &from].iter().all(is_plain) {
-        return Some("each VM needs a label for a rule: waifuctl net allow LABEL PORT --from LABEL".to_owned());
-    }
-    let closes =
-        if seen.policy.is_closed(to.ip) { String::new() } else { format!(", and close {} to all else", to.name) };
-    Some(format!("to allow it{closes}: waifuctl net allow {labels} {knock} --from {from}"))
-}
-
-async fn end(app: &App, scope: &Scope, seen: &Seen, field: &'static str, text: &str) -> Result<End, Failure> {
-    let (nodes, cluster) = app.consensus.read(|view| Ok((view.nodes()?, view.cluster()?))).await?;
-    let wrong = |why: String| Failure::from(ControlError::Field { field, why });
-    let Ok(ip) = text.parse::<Ipv4Addr>() else {
-        let name: VmName =
-            text.parse().map_err(|_| wrong("give the name of a VM or a node, or an IPv4 address".to_owned()))?;
-        let scope = scope.clone();
-        let found = app.consensus.read(move |view| super::find_vm(view, &scope, &VmRef::from(name))).await?;
-        return match (found, nodes.into_iter().find(|node| node.name.as_str() == text)) {
-            (Ok((vm, _)), _) => Ok(End::Vm(Box::new(vm))),
-            (Err(_), Some(node)) => Ok(End::Node(node.into(), None)),
-            (Err(missing), None) => Err(ControlError::Missing(missing).into()),
+impl World {
+    /// What arrives at the VMs of a forward, if it takes this connection.
+    fn inner(&self, forward: &Forward, to: &End, knock: Knock) -> Option<Knock> {
+        let is_there = match to {
+            End::Address(address) => forward.at == Some(*address) && forward.target != ForwardTarget::Cluster,
+            End::Node(node, named) => !node.is_witness() && self.is_opened(forward, node, *named),
+            End::Vm(_) => false,
         };
-    };
-    let observed = app.observed();
-    let has_it = |id| {
-        let own = observed.seen(id).and_then(|seen| seen.networks.as_ref());
-        own.is_some_and(|own| own.addresses.iter().any(|own| own.addr() == ip))
-    };
-    let mut nodes = nodes.into_iter();
-    if let Some(node) =
-        nodes.find(|node| node.advertise.ip() == ip || network::gateway(node.subnet) == ip || has_it(node.id))
-    {
-        return Ok(End::Node(node.into(), Some(ip)));
-    }
-    let is_for_vms = cluster.is_some_and(|all| network::unusable(all.cidr, all.subnet_prefix, ip).is_none());
-    match seen.vms.iter().find(|vm| vm.ip == ip) {
-        Some(vm) => Ok(End::Vm(Box::new(vm.clone()))),
-        None if is_for_vms => Err(wrong(format!("{ip} is in the VMs' range, but you have no VM there"))),
-        None if ip.is_link_local() => {
-            Err(wrong("VMs reach no link-local address, except that of the metadata".to_owned()))
+        match (forward.ports.filter(|_| is_there), knock) {
+            (Some(ports), Knock::Port(port, protocol)) if protocol == ports.protocol && ports.outer.contains(port) => {
+                Some(Knock::Port(port - ports.outer.first + ports.inner.first, protocol))
+            }
+            _ => (is_there && forward.ports.is_none()).then_some(knock),
         }
-        None => Ok(End::Address(ip)),
     }
+
+    fn forwarded(&self, from: &End, to: &End, forward: &Forward, knock: Knock) -> NetCheck {
+        let opening = forward.opening();
+        let client = match from {
+            End::Vm(from) => Some(from.ip),
+            End::Address(address) => Some(*address),
+            End::Node(node, named) => named.or_else(|| advertised(node)),
+        };
+        let to_vm = |vm: &Vm| -> Option<NetCheck> {
+            let check = match from {
+                _ if client.is_some_and(|client| !forward.admits(client)) => no("its --from is for other networks"),
+                // Its own node translates the address, whoever holds it.
+                End::Vm(_) => self.direct(from, &End::Vm(vm.clone().into()), knock)?,
+                _ if matches!(to, End::Address(at) if !self.is_held(*at)) => no("no live host can hold that address"),
+                _ => self.is_off(vm).map_or_else(|| yes("forwards from outside always pass"), no),
+            };
+            Some(NetCheck { reason: format!("the forward {opening} leads to {}; {}", vm.name, check.reason), ..check })
+        };
+        let mut vms = Vec::from_iter(self.seen.vms.iter().filter(|vm| forward.reaches(vm)));
+        if vms.iter().any(|vm| self.is_off(vm).is_none()) {
+            vms.retain(|vm| self.is_off(vm).is_none());
+        }
+        // Any of these may get the connection.
+        let worst = vms.into_iter().filter_map(to_vm).min_by_key(|check| check.allowed);
+        let yours = if self.scope.is_whole() { "" } else { " of yours" };
+        worst.unwrap_or_else(|| no(format!("the forward {opening} leads to no VM{yours}")))
+    }
+
+    /// None if neither end is a VM.
+    fn direct(&self, from: &End, to: &End, knock: Knock) -> Option<NetCheck> {
+        for end in [from, to] {
+            if let End::Vm(vm) = end
+                && !vm.spec.hardware.cluster_card
+            {
+                let note = Some("rules do not cover cards in the LAN".to_owned());
+                return Some(NetCheck { note, ..no(format!("{} has no card in the cluster's network", vm.name)) });
+            }
+        }
+        let check = match (from, to) {
+            (End::Node(node, _), End::Vm(_)) if node.is_witness() => {
+                no(format!("{} is a witness, which is not in the VMs' network", node.name))
+            }
+            (End::Node(..), End::Vm(_)) => yes("connections that a node opens always pass"),
+            (End::Vm(vm), End::Node(node, address)) => self.towards_node(vm, node, *address, knock),
+            (End::Vm(vm), End::Vm(other)) => self.by_rules((from, vm.ip), (to, other.ip), knock),
+            (End::Vm(vm), End::Address(address)) => self.towards_outside(vm, *address, knock),
+            (End::Address(address), End::Vm(vm)) => match self.way_in(*address, vm) {
+                Ok(condition) => provided(self.by_rules((from, *address), (to, vm.ip), knock), condition),
+                Err(why) => NetCheck { note: Some(self.other_way_in(vm)), ..no(why) },
+            },
+            _ => return None,
+        };
+        let off = if let End::Vm(vm) = to { self.is_off(vm).filter(|_| check.allowed) } else { None };
+        Some(match off {
+            Some(off) => NetCheck { note: Some(format!("while it runs, this passes: {}", check.reason)), ..no(off) },
+            None => check,
+        })
+    }
+
+    fn by_rules(&self, (from, source): (&End, Ipv4Addr), (to, target): (&End, Ipv4Addr), knock: Knock) -> NetCheck {
+        let reason = match self.seen.policy.decide(source, target, knock) {
+            Decision::Passes(openings) => {
+                let rules = openings.iter().filter(|opening| opening.is_rule).map(|rule| format!("\"{rule}\""));
+                return yes(match (Vec::from_iter(rules).join(" and "), openings.first()) {
+                    (_, None) => "no rule is in its way".to_owned(),
+                    (rules, Some(own)) if rules.is_empty() => format!("{from} also reaches the VMs with {}", own.to),
+                    (rules, Some(_)) => format!("by the rule {rules}"),
+                });
+            }
+            Decision::Refused(Reason::Isolated(key)) => {
+                format!("the rule \"isolate {key}\" keeps {from} and {to} apart")
+            }
+            Decision::Refused(Reason::Outside(outside)) => limited(from, *outside),
+            Decision::Refused(Reason::Drill) => return no("the guests of a recovery drill reach only each other"),
+            Decision::Refused(Reason::Closed) => format!("{to} accepts only what rules allow, and none allows this"),
+        };
+        let (note, command) = self.remedy(from, to, knock).filter(|_| self.scope.is_whole()).unzip();
+        NetCheck { note, command: command.flatten(), ..no(reason) }
+    }
+
+    /// A sentence, and the command for a rule that would let it pass.
+    fn remedy(&self, from: &End, to: &End, knock: Knock) -> Option<(String, Option<String>)> {
+        let (End::Vm(to), Knock::Port(..)) = (to, knock) else { return None };
+        let from = match from {
+            End::Vm(from) if from.spec.passive => {
+                let command = format!("waifuctl set {} --passive no", from.name);
+                return Some(("no rule admits a passive VM by its labels".to_owned(), Some(command)));
+            }
+            End::Vm(from) => spelled(&from.spec.labels),
+            End::Address(address) => address.to_string(),
+            End::Node(..) => return None,
+        };
+        let labels = spelled(&to.spec.labels);
+        if !is_plain(&labels) || !is_plain(&from) {
+            return Some(("each VM needs a label for a rule that allows it".to_owned(), None));
+        }
+        let is_closed = self.seen.policy.is_closed(to.ip);
+        let closes = if is_closed { String::new() } else { format!(", and close {} to all else", to.name) };
+        Some((format!("to allow it{closes}"), Some(format!("waifuctl net allow {labels} {knock} --from {from}"))))
+    }
+
+    /// Why its guest gets no packets. What its owner has seen counts before what was asked for.
+    fn is_off(&self, vm: &Vm) -> Option<String> {
+        let owner = self.observed.alive(vm.node);
+        if owner.is_some_and(|owner| owner.silenced.contains(&vm.id)) {
+            return Some(format!("{} is cut off the network, because its lease has run out", vm.name));
+        }
+        let state = match owner.and_then(|owner| owner.vms.get(&vm.id)).map(|report| report.state) {
+            Some(VmState::Running | VmState::Stopping) => return None,
+            None | Some(VmState::Unknown) if vm.desired == Desired::Running => return None,
+            None | Some(VmState::Unknown) => VmState::of(vm.desired),
+            Some(state) => state,
+        };
+        Some(format!("{} does not run; its state is {state}", vm.name))
+    }
+}
+
+fn limited(vm: &impl std::fmt::Display, outside: Outside) -> String {
+    let what = if outside == Outside::None { "nothing" } else { "only the internet" };
+    format!("{vm} may reach {what} (outside: {outside})")
+}
+
+/// Whether a shell reads it as it is.
+fn is_plain(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "=,._-/".contains(c))
+}
+
+fn advertised(node: &Node) -> Option<Ipv4Addr> {
+    if let IpAddr::V4(own) = node.advertise.ip().to_canonical() { Some(own) } else { None }
 }

@@ -56,6 +56,7 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         devices: limits.iter().flat_map(|limits| limits.devices.iter().cloned()).collect(),
         forwards: limits.iter().flat_map(|limits| limits.forwards.iter().copied()).collect(),
         outside: limits.map(|limits| limits.outside).unwrap_or_default(),
+        reaches_scope: limits.is_some_and(|limits| limits.reaches_scope),
         max_life: limits.and_then(|limits| limits.life).map(Life::Seconds),
         max_vms: quota.vms,
         max_cpus: quota.cpus,

@@ -84,14 +84,14 @@ async fn check_names_what_decides_and_hides_other_scopes() {
     }
     expect![[r#"
         {"allowed":true,"reason":"by the rule \"allow app=db 5432/tcp from app=web\""}
-        {"allowed":false,"reason":"db accepts only what rules allow, and none allows this","note":"to allow it: waifuctl net allow app=db,team=web 22/tcp --from app=web,team=web"}
-        {"allowed":false,"reason":"the rule \"isolate team\" keeps shop and db apart","note":"to allow it: waifuctl net allow app=db,team=web 5432/tcp --from app=web,team=shop"}
-        {"allowed":true,"reason":"by the rule \"allow app=db 22/tcp from 10.1.0.0/24\"","note":"unless that address is a laptop's, it also needs a route, and to be in [network] no_masquerade"}
+        {"allowed":false,"reason":"db accepts only what rules allow, and none allows this","note":"to allow it","command":"waifuctl net allow app=db,team=web 22/tcp --from app=web,team=web"}
+        {"allowed":false,"reason":"the rule \"isolate team\" keeps shop and db apart","note":"to allow it","command":"waifuctl net allow app=db,team=web 5432/tcp --from app=web,team=shop"}
+        {"allowed":true,"condition":"10.1.0.9 has a route to 10.77.0.3, and is in [network] no_masquerade","reason":"by the rule \"allow app=db 22/tcp from 10.1.0.0/24\""}
         {"allowed":true,"reason":"connections that a node opens always pass"}
         {"allowed":false,"reason":"n1 is a node, whose own ports are closed to VMs"}
-        {"allowed":true,"reason":"no rule is in its way","note":"[network] closed on its node can still close that address"}
+        {"allowed":true,"condition":"its node has not closed that address","reason":"no rule is in its way"}
         {"allowed":true,"reason":"the forward 8000/tcp leads to db; by the rule \"allow app=db 5432/tcp from app=web\""}
-        {"allowed":false,"reason":"the forward 8000/tcp leads to db; the rule \"isolate team\" keeps shop and db apart","note":"to allow it: waifuctl net allow app=db,team=web 5432/tcp --from app=web,team=shop"}
+        {"allowed":false,"reason":"the forward 8000/tcp leads to db; the rule \"isolate team\" keeps shop and db apart","note":"to allow it","command":"waifuctl net allow app=db,team=web 5432/tcp --from app=web,team=shop"}
         {"allowed":true,"reason":"the forward 8000/tcp leads to db; forwards from outside always pass"}
     "#]].assert_eq(&said);
     expect![[r#"[{"ports":["5432/tcp"],"vms":["web"]}]"#]]

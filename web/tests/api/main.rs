@@ -17,6 +17,7 @@ mod history;
 mod https_ca;
 mod ids;
 mod imports;
+mod isolation;
 mod large_bodies;
 mod limits;
 mod lists;

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 177] = [
+const OPERATIONS: [(&str, &str, Rule); 179] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -124,6 +124,8 @@ const OPERATIONS: [(&str, &str, Rule); 177] = [
     ("get", "/api/v1/net/rules", Rule::Lists),
     ("post", "/api/v1/net/rules", Rule::Forbidden),
     ("get", "/api/v1/net/check", Rule::InBody),
+    ("get", "/api/v1/net/storage", Rule::Readable),
+    ("post", "/api/v1/net/storage", Rule::Forbidden),
     ("get", "/api/v1/net/peers", Rule::Readable),
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
     ("get", "/api/v1/backups", Rule::Lists),

@@ -16,6 +16,7 @@ use waifud_api::{
 };
 use waifud_model::{
     digest::Blake3,
+    firewall::Borders,
     forward::HostNetworks,
     ids::{NodeId, VmId},
     level,
@@ -144,6 +145,10 @@ pub struct NodeSeen {
     /// The floating addresses that it holds, each with whether it [is shared](crate::forwards::Holder::is_shared). None if it
     /// is too old to report them.
     pub floating: Option<BTreeMap<Ipv4Addr, bool>>,
+    /// All its addresses, except its gateway and floating ones; none if it is too old.
+    pub addresses: Option<BTreeSet<std::net::Ipv4Addr>>,
+    /// None if it is a witness or too old.
+    pub borders: Option<Borders>,
     pub images: BTreeSet<Blake3>,
 }
 

@@ -5,7 +5,7 @@
 //! | barrier | between | its openings are the rules that |
 //! |---|---|---|
 //! | `isolate KEY` | VMs with different values | name a value of the key as their source |
-//! | `outside` | a VM and what that setting closes | have labels as their source |
+//! | `outside` | a VM and what that setting closes | have labels as their source; and `also_reaches` |
 //! | closed | anyone and a VM that a rule allows something to | all rules |
 
 use super::{Allow, Knock, Outside, Rule, Service, Source, spelled};
@@ -81,6 +81,8 @@ pub struct Opening {
     pub to: String,
     pub ports: Service,
     pub from: Result<String, Ipv4Net>,
+    /// False for the setting `also_reaches` of its sources.
+    pub is_rule: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,13 +119,25 @@ impl Policy {
                         Source::Labels(labels) => Ok(select(labels, true)),
                         Source::Network(network) => Err(*network),
                     };
-                    allowed.push((source, Opening { to: select(to, false), ports: *ports, from }));
+                    allowed.push((source, Opening { to: select(to, false), ports: *ports, from, is_rule: true }));
                 }
             }
         }
+        let mut reaching = BTreeMap::<_, Addresses>::new();
+        for vm in vms.iter().filter(|vm| vm.spec.outside == Outside::Internet) {
+            if !vm.spec.also_reaches.labels().is_empty() {
+                reaching.entry(select(vm.spec.also_reaches.labels(), false)).or_default().insert(vm.ip);
+            }
+        }
+        let mut by_setting = Vec::new();
+        for (to, sources) in reaching {
+            let from = format!("the VMs that also reach {to}");
+            selections.insert(from.clone(), sources);
+            by_setting.push(Opening { to, ports: Service::All, from: Ok(from), is_rule: false });
+        }
         let openings = |names: &dyn Fn(&Labels) -> bool| {
             let fitting = allowed.iter().filter(|(from, _)| matches!(from, Source::Labels(labels) if names(labels)));
-            fitting.map(|(_, opening)| opening.clone()).collect()
+            fitting.map(|(_, opening)| opening.clone()).collect::<Vec<_>>()
         };
         let mut barriers = Vec::new();
         for key in keys {
@@ -140,7 +154,9 @@ impl Policy {
         {
             let from = vms.iter().filter(|vm| vm.spec.outside == outside).map(|vm| vm.ip);
             let between = Between::From(from.collect(), to);
-            barriers.push(Barrier { reason: Reason::Outside(outside), between, openings: openings(&|_| true) });
+            let by_setting = by_setting.iter().filter(|_| outside == Outside::Internet).cloned();
+            let openings = by_setting.chain(openings(&|_| true)).collect();
+            barriers.push(Barrier { reason: Reason::Outside(outside), between, openings });
         }
         let targets: BTreeSet<_> = allowed.iter().map(|(_, opening)| &opening.to).collect();
         let between = Between::To(targets.into_iter().flat_map(|to| &selections[to]).copied().collect());

@@ -83,6 +83,14 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::outside",
                     omitted: "waifud_model::firewall::Outside::is_all", since: $crate::level::FOURTH,
                 }
+                /// Labels such as `team=web`. With `outside: internet`, it still reaches the VMs that have all of them, as far as
+                /// their rules allow.
+                also_reaches {
+                    type: $crate::labels::RequiredLabels, json: String,
+                    default: Default::default(), takes: AtOnce, scoped: Limited,
+                    missing: "waifud_model::settings::default::also_reaches",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::FIFTH,
+                }
                 /// Names of devices, separated by commas, whose data is saved in another way or not needed. Backups leave out
                 /// all disks and directories of the host; for any that is not named here, their state is `partial`.
                 backup_without {

@@ -58,6 +58,10 @@ impl Vm {
         self.reboots = self.reboots.max(other.reboots);
         self.moves.epoch = self.moves.epoch.max(other.moves.epoch);
         if self.spec.hardware.bridges.is_empty() {
+            let strictness = |of: &Self| (of.spec.outside, of.spec.also_reaches.labels().is_empty());
+            if strictness(other) > strictness(&self) {
+                self.spec.also_reaches = other.spec.also_reaches.clone();
+            }
             self.spec.outside = self.spec.outside.max(other.spec.outside);
         }
         if let Some(expiry) = self.expiry.as_mut().filter(|own| other.expiry != Some(**own)) {

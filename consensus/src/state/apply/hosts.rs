@@ -63,7 +63,7 @@ fn configure(work: &mut Work<'_>, only: Option<NodeId>, change: &SettingsChange)
     }
     if only.is_none() {
         let changes = differences(old.overcommit).diff("time_zone", &old.time_zone, &time_zone);
-        rows::named::put(work.db, &ClusterSettings { time_zone, overcommit: change.applied(old.overcommit) })?;
+        rows::named::put(work.db, &ClusterSettings { time_zone, overcommit: change.applied(old.overcommit), ..old })?;
         work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     }
     Ok(())

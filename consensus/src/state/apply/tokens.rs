@@ -80,6 +80,9 @@ pub(super) fn limit_changes(scope: &Scope, limits: Option<&TokenLimits>) -> Chan
     if !limits.outside.is_all() {
         changes = changes.set("outside", limits.outside);
     }
+    if limits.reaches_scope {
+        changes = changes.set("reaches_scope", true);
+    }
     if let Some(seconds) = limits.life {
         changes = changes.set("max_life", waifud_model::expiry::Life::Seconds(seconds));
     }

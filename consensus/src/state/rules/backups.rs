@@ -135,6 +135,9 @@ pub(in crate::state) fn may_restore(
             return Err(Reject::Protected(before.id).into());
         }
         new.spec.labels = before.spec.labels.clone();
+        if !before.spec.outside.is_all() {
+            new.spec.also_reaches = before.spec.also_reaches.clone();
+        }
         if new.spec.outside < before.spec.outside {
             bad("outside", "the VM to replace has changed meanwhile; restore it again")?;
         }

@@ -2,12 +2,15 @@
 
 use super::{super::view::View, RuleError, bad, permissions::Permissions};
 use waifud_model::{
-    firewall::{Allow, Rule, RuleCommand, Source, spelled},
+    firewall::{Allow, Rule, RuleCommand, Source, StorageAccess, StorageClient, spelled},
     labels::{self, Labels},
-    level, network,
+    level,
+    limits::TokenLimits,
+    network,
     reject::Reject,
     scope::Scope,
     token::Role,
+    vm::VmSpec,
 };
 
 /// A packet may have to be compared with each of them.
@@ -46,7 +49,42 @@ pub(in crate::state) fn may_change(
         RuleCommand::Delete(ids) => {
             Ok(ids.iter().map(|id| present.remove(id).ok_or(Reject::NoSuchRule(*id))).collect::<Result<_, _>>()?)
         }
+        RuleCommand::OpenStorage(_) | RuleCommand::CloseStorage(_) => Ok(Vec::new()),
     }
+}
+
+/// An administrator opens the servers of the storage for labels. A node does that only for its own VMs.
+pub(in crate::state) fn may_open(view: View<'_>, caller: &Permissions, all: &[StorageAccess]) -> Result<(), RuleError> {
+    caller.admin_or_node()?;
+    for access in all {
+        match &access.client {
+            StorageClient::Vm(id) => caller.owner(view.vm(*id)?.ok_or(Reject::NoSuchVm(*id))?.node)?,
+            StorageClient::Labels(labels) => {
+                caller.at_least(Role::Admin)?;
+                check_labels("labels", labels)?;
+                if access.to_string().len() > TEXT_MAX || view.settings()?.storage_access.len() >= RULES_MAX {
+                    bad("labels", format!("there can be {RULES_MAX} exceptions, with {TEXT_MAX} bytes each"))?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses an `also_reaches` by which a VM of a token with this scope would reach more.
+pub(super) fn may_reach(
+    (scope, limits): (&Scope, Option<&TokenLimits>),
+    before: Option<&VmSpec>,
+    after: &VmSpec,
+) -> Result<(), Reject> {
+    let wanted = &after.also_reaches;
+    let had = before.map(|spec| spec.also_reaches.labels()).filter(|had| !had.is_empty());
+    let is_narrower = wanted.labels().is_empty() || had.is_some_and(|had| wanted.labels().contains_all(had));
+    let is_free = before.is_none_or(|spec| spec.outside.is_all());
+    if is_narrower || (is_free && limits.cloned().unwrap_or_default().lets_reach(scope, wanted)) {
+        return Ok(());
+    }
+    bad("also_reaches", format!("the token cannot let this VM reach {wanted}; an administrator can"))
 }
 
 fn check(view: View<'_>, rule: &Rule) -> Result<(), RuleError> {
@@ -93,6 +131,14 @@ pub(super) fn may_label(
     }
     let had = |labels: &Labels| before.is_some_and(|before| before.contains_all(labels));
     let gains = |labels: &Labels| scope.is_foreign(labels) && after.contains_all(labels) && !had(labels);
+    for StorageAccess { storage, client } in view.settings()?.storage_access {
+        if let StorageClient::Labels(labels) = client
+            && gains(&labels)
+        {
+            let why = format!("with {}, the VM would reach the cluster's storage at {storage}", spelled(&labels));
+            return Err(Reject::BeyondToken(why).into());
+        }
+    }
     for rule in view.net_rules()? {
         let why = match &rule {
             Rule::Isolate(key)

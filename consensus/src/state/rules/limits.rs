@@ -42,13 +42,16 @@ pub(in crate::state) fn allow(
     }
     super::forwards::may_join(view, scope, before.map(|spec| &spec.labels), &after.labels)?;
     super::firewall::may_label(view, scope, before.map(|spec| &spec.labels), &after.labels)?;
+    super::firewall::may_reach((scope, limits), before, after)?;
     // Its labels begin to count, like those of a new VM.
     if before.is_some_and(|before| before.passive && !after.passive) {
         super::forwards::may_join(view, scope, None, &after.labels)?;
         super::firewall::may_label(view, scope, None, &after.labels)?;
     }
     let Some(limits) = limits else { return Ok(()) };
-    if before.is_none() && after.outside < limits.outside {
+    // Such a token has no bridges, and that refusal says more.
+    let wants_card = limits.reaches_scope && !after.hardware.bridges.is_empty();
+    if before.is_none() && after.outside < limits.outside && !wants_card {
         super::bad("outside", format!("the token allows its VMs at most: {}", limits.outside))?;
     }
     let had = before.map(|spec| spec.hardware.clone()).unwrap_or_default();

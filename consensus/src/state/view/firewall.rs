@@ -23,7 +23,7 @@ impl View<'_> {
     /// The VMs that a policy with these rules is made from, without their documents. Those that an older state lacks still run.
     pub fn vms_for(&self, rules: &[Rule]) -> Result<Vec<Vm>, ReadError> {
         let recorded = match rules {
-            [] => self.vms_with("outside")?,
+            [] if self.vms_with("also_reaches")?.is_empty() => self.vms_with("outside")?,
             _ => self.vms_brief()?.into_iter().map(|brief| brief.vm).collect(),
         };
         Ok(recorded.into_iter().chain(self.all_ahead()?.into_iter().map(|ahead| ahead.vm)).collect())

@@ -95,6 +95,7 @@ fn ports_as_text(tree: &mut Tree) {
 pub(super) fn settings_as_text(tree: &mut Tree) {
     for field in [
         "node_labels",
+        "also_reaches",
         "spread",
         "start_after",
         "devices",

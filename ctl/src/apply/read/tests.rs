@@ -46,6 +46,7 @@ fn null_clears_only_what_can_be_empty() {
     let empty = [
         "description",
         "node_labels",
+        "also_reaches",
         "spread",
         "start_after",
         "devices",

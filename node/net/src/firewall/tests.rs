@@ -12,6 +12,7 @@ use std::{
     net::{SocketAddr, TcpListener},
     process::{Child, Command as Process},
 };
+use waifud_model::firewall::{Server, ServerKind};
 
 /// Everything that an administrator can set.
 fn access() -> Access {
@@ -20,8 +21,10 @@ fn access() -> Access {
 }
 
 /// One of these is the external machine's address as another node, and one is a gateway.
-fn nodes() -> BTreeSet<Ipv4Addr> {
-    BTreeSet::from([[198, 51, 100, 7], [203, 0, 113, 3], [10, 77, 9, 1]].map(Ipv4Addr::from))
+fn nodes() -> Closed {
+    let nodes = [[198, 51, 100, 7], [203, 0, 113, 3], [10, 77, 9, 1]].map(Ipv4Addr::from);
+    let servers = [Server(ServerKind::Nfs, [198, 51, 100, 5].into()), Server(ServerKind::Ceph, nodes[0])];
+    Closed { nodes: nodes.into(), servers: servers.into(), opened: [([10, 77, 3, 9].into(), servers[0])].into() }
 }
 
 #[test]
@@ -54,7 +57,7 @@ fn nft_accepts_all_variants() {
         NetworkLayout { no_masquerade: overlapping, ..example() },
     ] {
         for access in [access(), Access::default(), Access { guest_routers: true, ..access() }] {
-            for nodes in [nodes(), BTreeSet::new()] {
+            for nodes in [nodes(), Closed::default()] {
                 in_namespace("nft -c -f -", &ruleset(&layout, &access, &nodes));
             }
         }

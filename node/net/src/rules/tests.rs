@@ -1,5 +1,7 @@
 //! Real packets between network namespaces on two nodes, beside what [`Policy::decide`] says of them.
 
+mod hosts;
+
 use super::*;
 use crate::{Access, firewall, layout::example};
 use nix::{
@@ -23,10 +25,10 @@ use std::{
 };
 use waifud_model::{
     command::CreateVm,
-    firewall::{Allow, Decision, Knock, Outside, Rule, Source, selector},
+    firewall::{Allow, Closed, Decision, Knock, Outside, Rule, Source, selector},
     forward::Protocol,
     ids::{NodeId, VmId},
-    labels::Labels,
+    labels::{Labels, RequiredLabels},
     size::ByteSize,
     vm::{Desired, ImageRef, Vm, VmSpec},
 };
@@ -89,8 +91,8 @@ const INSIDE: &str = "WAIFUD_TEST_RULES";
 fn is_inside(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         for node in [1, 2] {
-            let gateways = [1, 2].map(|n| Ipv4Addr::new(10, 77, n, 1)).into();
-            load(node, &firewall::ruleset(&layout(node), &Access::default(), &gateways));
+            let closed = Closed { nodes: [1, 2].map(|n| Ipv4Addr::new(10, 77, n, 1)).into(), ..Closed::default() };
+            load(node, &firewall::ruleset(&layout(node), &Access::default(), &closed));
         }
         return true;
     }
@@ -217,13 +219,15 @@ fn packets_pass_as_the_policy_says() {
         fs::write("/proc/sys/net/ipv4/ping_group_range", "0 0").unwrap();
     }
     let outside = select(&[Outside::All, Outside::All, Outside::All, Outside::Internet, Outside::None][..]);
-    let sets = (vec(rule(), 0..10), vec((labels(0..3), outside), GUESTS.len()));
+    let sets = (vec(rule(), 0..10), vec((labels(0..3), outside, labels(0..2)), GUESTS.len()));
     let (mut runner, mut counts) = (TestRunner::deterministic(), [0; 2]);
     for _ in 0..200 {
         let (rules, vms) = sets.new_tree(&mut runner).unwrap().current();
-        let vms = Vec::from_iter(
-            GUESTS.iter().zip(vms).map(|(ip, (labels, outside))| vm(ip.parse().unwrap(), labels, outside)),
-        );
+        let vms = Vec::from_iter(GUESTS.iter().zip(vms).map(|(ip, (labels, outside, also))| {
+            let mut vm = vm(ip.parse().unwrap(), labels, outside);
+            vm.spec.also_reaches = RequiredLabels::of(&also).unwrap();
+            vm
+        }));
         let policy = Policy::new(&rules, &vms, &["198.51.100.1/24".parse().unwrap()]);
         enforce(&policy);
         for br_netfilter in ["0", "1"] {

@@ -140,7 +140,7 @@ fn comparison(barrier: &str, groups: &BTreeMap<Ipv4Addr, usize>) -> String {
 /// The rules that end a barrier's chain early; those for most packets first.
 fn openings(openings: &[Opening], selections: &BTreeMap<&String, String>) -> impl Iterator<Item = String> {
     let (mut sent, mut others) = (Vec::new(), BTreeSet::new());
-    for Opening { to, ports, from } in openings {
+    for Opening { to, ports, from, .. } in openings {
         let sender = from.as_ref().map_or_else(|network| Some(network.to_string()), |vms| selections.get(vms).cloned());
         let Some((to, sender)) = selections.get(to).zip(sender) else { continue };
         let port = |end| match ports {

@@ -12,6 +12,8 @@ use crate::{
         pool_monitor::POOLS,
     },
     guests::{
+        addresses::ADDRESSES,
+        closed::BORDERS,
         forwards::{ANSWERS, FLOATING, NETWORKS},
         lan::LAN,
         usage::NODE_USAGE,
@@ -261,6 +263,8 @@ fn seen(
         answers: lists(published, ANSWERS),
         networks: get(NETWORKS).and_then(|text| serde_json::from_str(text).ok()),
         floating: get(FLOATING).and_then(|text| serde_json::from_str(text).ok()),
+        addresses: get(ADDRESSES).and_then(|text| serde_json::from_str(text).ok()),
+        borders: get(BORDERS).and_then(|text| serde_json::from_str(text).ok()),
         images: images.filter_map(|(key, _)| version_of(key)).collect::<BTreeSet<_>>(),
     }
 }

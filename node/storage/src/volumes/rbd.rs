@@ -8,6 +8,7 @@ mod health;
 mod images;
 mod names;
 mod removal;
+mod servers;
 #[cfg(test)]
 mod simulation;
 mod watchers;

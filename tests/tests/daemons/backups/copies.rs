@@ -64,7 +64,7 @@ async fn only_the_original_acts_and_it_stays_protected() -> Result<()> {
     let restored = replicated(&cluster).await?;
     assert!(restored.id != was.id && restored.failover == was.failover);
     assert_eq!([acts(&cluster, "db").await?, acts(&cluster, "db-old").await?], [[true; 2], [false; 2]]);
-    std::fs::write(targets.path("db.yaml"), "name: db\ntemplate: disk\n")?;
+    std::fs::write(targets.path("db.yaml"), "kind: vm\nname: db\ntemplate: disk\n")?;
     let plan = ctl(&cluster, &format!("apply -f {} --prune -l app=db --yes", targets.text("db.yaml")))?;
     assert!(!plan.contains("db-old"), "{plan}");
 

@@ -2,7 +2,9 @@
 
 use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query};
 use crate::{
-    firewall::{NetCheck, NetCheckQuery, NetRule, NetRulesChange, NetRulesChanged, VmAccess},
+    firewall::{
+        NetCheck, NetCheckQuery, NetRule, NetRulesChange, NetRulesChanged, NetStorage, StorageExceptionChange, VmAccess,
+    },
     forward::{Forward, ForwardCreate, ForwardCreateQuery},
     net::{Net, NetPeer, NetPeerCreate},
     paths,
@@ -55,6 +57,19 @@ impl Client {
         NetCheckQuery { from, to, port }: NetCheckQuery,
     ) -> Result<Answer<NetCheck>, ClientError> {
         self.get(with_query(paths::NET_CHECK, &[("from", from), ("to", to), ("port", port.to_string())])).await
+    }
+
+    /// Lists the servers whose NFS or Ceph ports are closed to VMs, with the exceptions.
+    pub async fn net_storage(&self) -> Result<Answer<Vec<NetStorage>>, ClientError> {
+        self.get(paths::NET_STORAGE).await
+    }
+
+    pub async fn change_net_storage(
+        &self,
+        change: &StorageExceptionChange,
+        key: &IdempotencyKey,
+    ) -> Result<Answer<Vec<NetStorage>>, ClientError> {
+        self.post(paths::NET_STORAGE.to_owned(), self.json(change)?, key).await
     }
 
     pub async fn vm_access(&self, name: &VmName) -> Result<Answer<VmAccess>, ClientError> {

@@ -3,7 +3,7 @@ import Alpine from "@alpinejs/csp";
 import { read, send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
 import { hasClusterCard } from "../logic/cards.js";
-import { accessRows, accessText, allowRules, REACHES, shortened } from "../logic/firewall.js";
+import { accessRows, accessText, allowRules, checkText, REACHES, shortened } from "../logic/firewall.js";
 import { count, sentence } from "../logic/format.js";
 import { resource } from "../store/resource.js";
 import { store, whyNoChange, whyNotLevel4 } from "../store/store.js";
@@ -91,14 +91,8 @@ function checkForm(life) {
     async () => {
       const { from, to, port } = last.question;
       /** @type {Api.NetCheck} */
-      const { allowed, reason, note } = await read(`/net/check${query({ from, to, port })}`);
-      const verdict = allowed ? { shape: "running", text: "Yes" } : { shape: "failed", text: "No" };
-      const why = [reason, note].flatMap((part) => (part ? [sentence(part)] : [])).join(" ");
-      return [
-        verdict,
-        `: ${from} ${allowed ? "can" : "cannot"} reach ${to} (${port}).`,
-        { text: why, class: "reason" },
-      ];
+      const check = await read(`/net/check${query({ from, to, port })}`);
+      return { text: checkText({ from, to, port }, check), command: check.command };
     },
   );
   return { typed, answer, check: () => Object.assign(last, { number: last.number + 1, question: { ...typed } }) };
@@ -146,7 +140,11 @@ export function accessSection(vm) {
         if (!hasClusterCard(vm())) return "Rules cover only cards in the cluster's network, and this VM has none.";
         return access.value ? accessText(access.value) : "";
       },
-      reaches: () => REACHES[known()?.outside ?? ""] ?? "",
+      reaches() {
+        const { outside = "" } = known() ?? {};
+        const also = outside === "internet" && vm().also_reaches;
+        return [REACHES[outside], also && `It also reaches the VMs with ${also}.`].filter(Boolean).join(" ");
+      },
       rules() {
         const texts = known()?.rules.map(({ text }) => text);
         return texts?.length ? shortened(texts, "; ") : "";

@@ -1,5 +1,5 @@
 // The firewall: the rules that a form stands for, and who reaches a VM as text.
-import { count } from "./format.js";
+import { count, sentence } from "./format.js";
 import { networkOf, sourcesOf } from "./forwards.js";
 import { parseLabels, words } from "./labels.js";
 
@@ -31,6 +31,20 @@ export const shortened = (items, separator) => [
   ...items.slice(0, LIST_MAX).map((item, index) => [index ? separator : "", item]),
   items.length > LIST_MAX ? ` and ${items.length - LIST_MAX} more` : "",
 ];
+
+/**
+ * The answer of a check. Its reason may begin with a name, which must keep its spelling.
+ * @param {{from: string, to: string, port: string}} question @param {Api.NetCheck} check @returns {Cell[]}
+ */
+export function checkText({ from, to, port }, { allowed, condition, reason, note, command }) {
+  const sure = allowed ? { shape: "running", text: "Yes" } : { shape: "failed", text: "No" };
+  const more = note ? ` ${command ? sentence(note).replace(/\.$/, ":") : sentence(note)}` : "";
+  return [
+    condition ? { shape: "paused", text: "Perhaps" } : sure,
+    `: ${from} ${allowed ? "can" : "cannot"} reach ${to} (${port})${condition ? ` only if ${condition}` : ""}.`,
+    { text: `Reason: ${reason}.${more}`, class: "reason" },
+  ];
+}
 
 /** What a VM reaches itself, by its `outside`. @type {Record<string, string>} */
 export const REACHES = {

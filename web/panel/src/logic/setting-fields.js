@@ -29,6 +29,7 @@ export const GROUPS = {
       "Rules of the firewall can still let it reach VMs. A VM with a card on a bridge cannot be limited.",
       () => oneOf(Object.keys(OUTSIDE), OUTSIDE),
     ],
+    also_reaches: ["Labels such as team=web. They count only for a VM that may reach only the internet."],
     passive: [
       "No forward leads to it and no rule admits it by its labels. They still close it. Copies begin like this.",
     ],

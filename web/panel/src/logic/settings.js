@@ -39,6 +39,7 @@ const LABELS = {
   max_loss: "Lose at most",
   backup_without: "Back up without",
   outside: "It may reach",
+  also_reaches: "It also reaches VMs with",
 };
 
 /** @type {Record<string, string>} */

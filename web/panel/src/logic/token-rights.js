@@ -6,6 +6,9 @@ import { choices, sizeIn } from "./splits.js";
 
 /** @typedef {Partial<Api.ApiTokenCreate>} Rights */
 
+/** @type {Record<string, string>} */
+const REACH = { internet: "only the internet", none: "nothing" };
+
 /** @param {Rights} rights */
 const cardsOf = ({ bridges = [], vlans = {} }) => [...bridges, ...Object.entries(vlans).map((pair) => pair.join(":"))];
 
@@ -70,9 +73,9 @@ export const rightsFields = (holder, rights = {}) => [
     name: "outside",
     kind: "select",
     label: "Its new VMs may reach",
-    value: rights.outside,
-    options: choices(Object.keys(OUTSIDE), OUTSIDE),
-    hint: `A ${holder} with this limit cannot have bridges.`,
+    value: rights.outside ?? "",
+    options: choices(["", ...Object.keys(OUTSIDE)], { "": "The default", ...OUTSIDE }),
+    hint: `With a scope and no bridges, the default is the internet and the VMs of the scope. A limited ${holder} cannot have bridges.`,
   },
   {
     name: "max_life",
@@ -101,12 +104,12 @@ export function rightsRequest(values) {
     vlans: tagged.length ? Object.fromEntries(tagged.map(([bridge]) => [bridge, on(bridge)])) : undefined,
     devices: devices.length ? devices : undefined,
     forwards: forwards.length ? forwards : undefined,
-    outside: values.outside === "all" ? undefined : values.outside,
+    outside: values.outside || undefined,
     max_life: values.max_life || undefined,
   };
 }
 
-/** @param {Rights} rights */
+/** @param {Rights & {reaches_scope?: boolean}} rights of a token, or of a rule */
 export function scopeText(rights) {
   const { scope = {}, devices = [], forwards = [] } = rights;
   const { max_vms, max_cpus, max_memory, max_disk, max_life, outside } = rights;
@@ -117,7 +120,11 @@ export function scopeText(rights) {
     max_disk != null && `${size(max_disk)} of disk`,
     max_life && `a life of ${max_life}`,
   ].filter(Boolean);
-  const reach = outside ? [outside === "none" ? "nothing" : "only the internet"] : [];
+  // A token names its limit. A rule has none while the default applies.
+  const isScopedRule = !("id" in rights) && rights.role === "operator" && !!rights.scope;
+  const isDefault = rights.reaches_scope || (isScopedRule && !outside && !cardsOf(rights).length);
+  const limit = isDefault ? "only the internet and each other" : REACH[outside ?? ""];
+  const reach = limit ? [limit] : [];
   const lists = Object.entries({ "at most": limits, "VMs reach": reach, bridges: cardsOf(rights), devices, forwards });
   const given = lists.filter(([, list]) => list.length).map(([what, list]) => `${what} ${list.join(", ")}`);
   return [labelsText(scope, ", ") || "All VMs", ...given].join("; ");

@@ -1,6 +1,7 @@
 // The guests' network: forwards, the firewall, subnets, names, and the laptops and phones that may reach the guests.
 import { firewallSection } from "../actions/firewall.js";
 import { forwardsSection } from "../actions/forwards.js";
+import { storageSection } from "../actions/net-storage.js";
 import { send } from "../api/client.js";
 import { vmsWith } from "../logic/addresses.js";
 import { count, moment } from "../logic/format.js";
@@ -69,6 +70,7 @@ export default view(html, (life) => {
     peers,
     forwards: forwardsSection(),
     firewall: firewallSection,
+    storage: storageSection,
     add: () => ({
       label: "Add a laptop…",
       reason:

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { expiryText } from "../../src/logic/expiry.js";
-import { accessRows, accessText, allowRules, shortened } from "../../src/logic/firewall.js";
+import { accessRows, accessText, allowRules, checkText, shortened } from "../../src/logic/firewall.js";
 
 const FORM = { to: "app=db, env=prod", ports: "5432", from: "" };
 const to = { app: "db", env: "prod" };
@@ -48,4 +48,12 @@ test("an expiry shows the time left, unless it waits", () => {
   assert.match(text(-1), /has expired/);
   assert.match(text(-1, { expiry_waits: true }), /waits/);
   assert.deepEqual([text(-1, { phase: "deleting" }), expiryText({}, 0)], ["", ""]);
+});
+
+test("a check with a condition is no yes", () => {
+  const question = { from: "10.1.0.9", to: "web", port: "80" };
+  const [verdict, text] = checkText(question, { allowed: true, condition: "it has a route", reason: "no rule" });
+  assert.deepEqual([verdict.text, text], ["Perhaps", ": 10.1.0.9 can reach web (80) only if it has a route."]);
+  const refusal = { allowed: false, reason: "web is closed", note: "to allow it", command: "waifuctl net allow" };
+  assert.equal(checkText(question, refusal)[2].text, "Reason: web is closed. To allow it:");
 });

@@ -86,7 +86,7 @@ fn guests_are_no_dhcp_servers_or_routers_in_the_lan() {
 
 fn apply(access: &Access) {
     let mut nft = Process::new("nft").args(["-f", "-"]).stdin(Stdio::piped()).spawn().unwrap();
-    nft.stdin.take().unwrap().write_all(ruleset(&example(), access, &BTreeSet::new()).as_bytes()).unwrap();
+    nft.stdin.take().unwrap().write_all(ruleset(&example(), access, &Closed::default()).as_bytes()).unwrap();
     assert!(nft.wait().unwrap().success());
 }
 

@@ -16,6 +16,9 @@ export function inventFirewall(vms, ago) {
   return {
     "/net/rules": RULES,
     "POST /net/rules": { rules: [RULES[2]], notes: ["this concerns 4 VMs: ci-runner-1, ci-runner-2 and 2 more"] },
+    "/net/storage": [
+      { storage: "192.0.2.5", addresses: ["192.0.2.5"], exceptions: [{ labels: { app: "wiki" }, vms: ["wiki"] }] },
+    ],
     "/net/check": {
       allowed: false,
       reason: "no rule lets wiki reach 5432/tcp of shop-db-2",
