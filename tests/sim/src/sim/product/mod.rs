@@ -9,6 +9,7 @@
 //! It needs `waifud-sim`, which gives the product the simulated wall clock.
 
 mod audit;
+mod backup_verbs;
 mod backups;
 mod cluster;
 mod daemon;
