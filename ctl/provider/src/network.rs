@@ -90,7 +90,7 @@ impl Resource for Forward {
             }
             Some(other) if prior.is_some() => {
                 return Err(Error::usage(format!(
-                    "another forward has {}\nIf this apply frees it, apply again.",
+                    "another forward has {}\nIf this apply frees it, apply again. To swap two ports, go by a third one.",
                     other.opening
                 )));
             }

@@ -67,7 +67,7 @@ fn path(values: &[String]) -> Result<PathBuf, String> {
 fn duration(values: &[String]) -> Result<Duration, String> {
     let expected = "a time, for example 500ms, 30s or 10min";
     let [value] = values else { return Err(format!("expected {expected}")) };
-    let duration = humantime::parse_duration(value).map_err(|_| format!("{value:?} is not {expected}"))?;
+    let duration = waifud_model::time::span_in(value).ok_or_else(|| format!("{value:?} is not {expected}"))?;
     if duration.is_zero() {
         Err(format!("{value:?} must be greater than zero; expected {expected}"))
     } else {
