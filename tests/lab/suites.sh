@@ -46,7 +46,7 @@ sample() {
 
 # With more tests at once, idle daemons and guests take the CPUs from those that work.
 with_guests() { RUST_TEST_THREADS=$(($(nproc) + 1)) cargo_test --test guests -- "$@"; }
-moving_tests=(moves:: move_faults:: replicas:: reboots::)
+moving_tests=(further:: growth:: moves:: move_faults:: replicas:: reboots::)
 
 suite guests always 20
 guests() {
@@ -67,7 +67,8 @@ simulation() {
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-suite moving slow 20 node/vms/src/{moves,replicas} $libvirt/migration.rs tests/tests/guests/{moves,move_faults,reboots,replicas}.rs
+suite moving slow 20 node/vms/src/{moves,replicas} $libvirt/{memory,migration}.rs \
+	tests/tests/guests/{further,growth,moves,move_faults,reboots,replicas}.rs
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
 
 suite leases slow 15 node/vms/src/leases node/net/src/lease.rs tests/tests/guests/leases.rs

@@ -13,7 +13,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 . "$here/cache.sh"
 kernel_package=linux-image-cloud-amd64
 # The modules that tiny/rc loads, and their dependencies.
-modules=(virtio_pci virtio_blk virtio_net virtio_balloon button evdev virtio_scsi sr_mod isofs
+modules=(virtio_pci virtio_blk virtio_net virtio_balloon virtio_mem button evdev virtio_scsi sr_mod isofs
 	virtio virtio_ring virtio_pci_legacy_dev virtio_pci_modern_dev failover net_failover
 	scsi_common scsi_mod cdrom)
 

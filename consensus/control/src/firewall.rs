@@ -4,7 +4,7 @@ mod hosts;
 
 pub use hosts::{Connection, Memory, Places};
 
-use crate::ports::Observed;
+use crate::{further_addresses::holders, ports::Observed};
 use ipnet::Ipv4Net;
 use std::{collections::BTreeMap, net::IpAddr};
 use waifud_consensus::state::{ReadError, View};
@@ -22,6 +22,8 @@ pub struct Firewall {
     pub rules: Vec<Rule>,
     /// See [`View::vms_for`].
     pub vms: Vec<Vm>,
+    /// The VMs with further addresses.
+    pub with_further: Vec<Vm>,
     nodes: Vec<(NodeId, IpAddr)>,
     /// In a recovery drill: the VMs' range, which no guest leaves.
     drill: Option<Ipv4Net>,
@@ -37,7 +39,7 @@ impl Firewall {
             vms.extend(view.vms_brief()?.into_iter().map(|brief| brief.vm));
         }
         let nodes = view.nodes_brief()?.iter().map(|node| (node.id, node.advertise.ip().to_canonical())).collect();
-        Ok(Self { rules, vms, nodes, drill })
+        Ok(Self { rules, vms, with_further: view.vms_with_further_addresses()?, nodes, drill })
     }
 
     /// A node that is not heard keeps its `earlier` networks.
@@ -54,10 +56,16 @@ impl Firewall {
         self.nodes.iter().filter_map(of_node).collect()
     }
 
-    pub fn policy(&self, hosts: &HostNetworks) -> Policy {
-        let mut policy = Policy::new(&self.rules, &self.vms, &Vec::from_iter(hosts.values().flatten().copied()));
+    /// For each further address, the VM that has it now, with that address in place of its own.
+    pub fn aliases(&self, observed: &Observed) -> Vec<Vm> {
+        holders(&self.with_further, observed).into_iter().map(|(ip, vm)| Vm { ip, ..vm.clone() }).collect()
+    }
+
+    pub fn policy(&self, hosts: &HostNetworks, aliases: &[Vm]) -> Policy {
+        let vms = [&self.vms, aliases].concat();
+        let mut policy = Policy::new(&self.rules, &vms, &Vec::from_iter(hosts.values().flatten().copied()));
         if let Some(range) = self.drill {
-            keep_inside(&mut policy, &self.vms, range);
+            keep_inside(&mut policy, &vms, range);
         }
         policy
     }

@@ -12,6 +12,7 @@ pub mod failover;
 pub mod feature_level;
 pub mod firewall;
 pub mod forwards;
+pub mod further_addresses;
 pub mod moves;
 mod parts;
 pub mod placement;

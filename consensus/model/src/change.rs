@@ -23,6 +23,8 @@ pub const DESCRIPTION_MAX: usize = 1024;
 /// Most VMs after which one starts.
 pub const AFTER_MAX: usize = 16;
 const VIDEO_MEMORY: RangeInclusive<ByteSize> = ByteSize::mib(16)..=ByteSize::mib(256);
+/// libvirt writes rules for each further address of a guest.
+const FURTHER_MAX: usize = 32;
 /// A lower rate is most likely a number without its unit, and would make the guest seem to hang.
 const RATES: RangeInclusive<ByteSize> = ByteSize::bytes(64 << 10)..=ByteSize::gib(100);
 
@@ -305,6 +307,11 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
         let why = "the firewall does not cover a card in the LAN, so a VM can have only one of a bridge and this limit";
         return bad("outside", why);
     }
+    if !spec.outside.is_all() && !spec.further_addresses.is_empty() {
+        let why =
+            "a shared address has the rights of the VM that holds it, so a VM can have only one of them and this limit";
+        return bad("outside", why);
+    }
     if hardware.secure_boot && hardware.firmware != Firmware::Uefi {
         return bad("firmware", "Secure Boot needs uefi; for a BIOS, switch secure_boot off too");
     }
@@ -327,6 +334,7 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
         ("devices", hardware.devices.len(), DEVICES_MAX),
         ("start_after", spec.start_after.len(), AFTER_MAX),
         ("backup_without", spec.backup_without.len(), DEVICES_MAX),
+        ("further_addresses", spec.further_addresses.len(), FURTHER_MAX),
     ] {
         if count > most {
             return bad(field, format!("{count} given; at most {most}"));

@@ -98,8 +98,11 @@ impl VmSpec {
             && self.disks().all(|(pool, _)| !is_on_ceph(pools, pool) && !pool.is_outside());
         let off = "waifuctl set --failover manual turns that off";
         if could_replicate && by_replica {
-            let why = "cannot cut the VM's devices off the network, so it can have no automatic failover to a replica";
-            return (!self.hardware.devices.is_empty()).then(|| format!("{why}; {off}"));
+            let what = if self.hardware.any_mac { "cards with any_mac" } else { "devices" };
+            let why = format!(
+                "cannot cut the VM's {what} off the network, so it can have no automatic failover to a replica"
+            );
+            return (self.hardware.any_mac || !self.hardware.devices.is_empty()).then(|| format!("{why}; {off}"));
         }
         let other_way = if could_replicate { ", or first a replica (waifuctl replicate)" } else { "" };
         Some(format!(

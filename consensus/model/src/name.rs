@@ -185,13 +185,13 @@ impl<T: Ord + FromStr> FromStr for Names<T> {
     }
 }
 
-impl<T: AsRef<str>> fmt::Display for Names<T> {
+impl<T: fmt::Display> fmt::Display for Names<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0.iter().map(T::as_ref).collect::<Vec<_>>().join(","))
+        f.pad(&self.0.iter().map(T::to_string).collect::<Vec<_>>().join(","))
     }
 }
 
-impl<T: AsRef<str>> Serialize for Names<T> {
+impl<T: fmt::Display> Serialize for Names<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }

@@ -111,6 +111,12 @@ impl Vm {
         self.instance.max(self.history.highest_instance)
     }
 
+    /// The further addresses that its guest may use now.
+    pub fn further_addresses(&self) -> crate::name::Names<Ipv4Addr> {
+        let counts = self.phase == Phase::Live && !self.spec.passive && self.spec.hardware.cluster_card;
+        if counts { self.spec.further_addresses.clone() } else { Default::default() }
+    }
+
     /// The nodes that hold memory for it: its own, those of its replicas, and the target of its move.
     pub fn holders(&self) -> impl Iterator<Item = NodeId> {
         let [present, next] = self.replica_nodes();

@@ -337,7 +337,9 @@ fn set_quietly<T>(sender: &watch::Sender<T>, value: T) {
 /// The commands that come in bursts and change nothing of the [setup](crate::Handle::setup).
 fn is_routine(command: &Command) -> bool {
     match command {
-        Command::CreateVm(create) => create.address.is_none() && create.past.is_none(),
+        Command::CreateVm(create) => {
+            create.address.is_none() && create.past.is_none() && create.spec.further_addresses.is_empty()
+        }
         Command::SetPower { .. }
         | Command::RebootVm { .. }
         | Command::ReportVmEvents(_)

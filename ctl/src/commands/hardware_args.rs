@@ -38,6 +38,15 @@ pub(crate) struct HardwareArgs {
     /// Let the guest notice a restore or a copy, as that of a new VM does
     #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
     generation_id: Option<bool>,
+    /// Let it grow through a virtio-mem device, as new VMs do; with no, through its balloon
+    #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
+    virtio_mem: Option<bool>,
+    /// Let its cards on bridges send from any MAC address, as CARP and macvlan need
+    #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
+    any_mac: Option<bool>,
+    /// Addresses of the cluster's network that it may use too, also with other VMs; list all, or '' for none
+    #[arg(long, value_name = "ADDRESS,…", group = "what")]
+    further_addresses: Vec<Names<std::net::Ipv4Addr>>,
     /// Memory of the video card, from 16M to 256M; a 4K screen needs 32M
     #[arg(long, value_name = "SIZE", group = "what", value_parser = limit)]
     video_memory: Option<OptionalSize>,
@@ -63,8 +72,8 @@ pub(crate) struct HardwareArgs {
 
 impl HardwareArgs {
     pub(super) fn stated(&self) -> StatedDefaults {
-        let &Self { os, multiqueue, generation_id, .. } = self;
-        StatedDefaults { os, multiqueue, generation_id, ..StatedDefaults::default() }.without_others()
+        let &Self { os, multiqueue, generation_id, virtio_mem, .. } = self;
+        StatedDefaults { os, multiqueue, generation_id, virtio_mem, ..StatedDefaults::default() }.without_others()
     }
 }
 
@@ -87,12 +96,15 @@ impl From<HardwareArgs> for VmUpdate {
             cpu_features,
             multiqueue,
             generation_id,
+            virtio_mem,
+            any_mac,
             video_memory,
             disk_rate,
             disk_iops,
             net_rate,
             device,
             backup_without,
+            further_addresses,
             start_after,
         } = args;
         let (devices, start_after) = (joined(&device), joined(&start_after));
@@ -105,12 +117,15 @@ impl From<HardwareArgs> for VmUpdate {
             cpu_features,
             multiqueue,
             generation_id,
+            virtio_mem,
+            any_mac,
             video_memory,
             disk_rate,
             disk_iops,
             net_rate,
             devices,
             backup_without: joined(&backup_without),
+            further_addresses: joined(&further_addresses),
             start_after,
             ..Self::default()
         }

@@ -69,7 +69,7 @@ mod tests {
                 dhcp4-overrides: {route-metric: 100}
                 dhcp-identifier: mac
                 optional: true
-            "waifud-report" "waifud-search-domain" "waifud-guest-agent" "waifud-machine-id" "waifud-lan-cards""#]]
+            "waifud-report" "waifud-search-domain" "waifud-guest-agent" "waifud-machine-id" "waifud-new-memory" "waifud-lan-cards""#]]
         .assert_eq(&rendered(false));
     }
 
@@ -84,7 +84,7 @@ mod tests {
                 dhcp4-overrides: {route-metric: 100}
                 dhcp-identifier: mac
                 optional: true
-            "waifud-guest-agent" "waifud-machine-id" "waifud-lan-cards""#]]
+            "waifud-guest-agent" "waifud-machine-id" "waifud-new-memory" "waifud-lan-cards""#]]
         .assert_eq(&rendered(true));
     }
 }

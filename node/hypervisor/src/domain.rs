@@ -93,12 +93,12 @@ pub struct Cpus {
     pub most: u32,
 }
 
-/// Memory, current and maximum. The balloon holds the difference.
+/// Memory, current and maximum. The balloon or a virtio-mem device holds the difference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
     /// The memory that the guest may use.
     pub current: ByteSize,
-    /// The memory that the guest boots with, and can get back while it runs.
+    /// The memory that the guest can get while it runs.
     pub most: ByteSize,
 }
 
@@ -139,6 +139,8 @@ pub struct Card {
     pub vlans: Option<Vlans>,
     /// See [`Extras::net_rate`].
     pub rate: u64,
+    /// Whether it does without that filter.
+    pub any_mac: bool,
 }
 
 /// Whether a guest's disk goes through the host's page cache. Both modes honour the guest's flushes.

@@ -1,12 +1,15 @@
 //! The hardware that only some guests have, as plain data: that for Windows, limits, and devices of the host.
 
-use std::{collections::BTreeMap, fmt, path::PathBuf, str::FromStr};
+use std::{collections::BTreeMap, fmt, net::Ipv4Addr, path::PathBuf, str::FromStr};
 use waifud_model::{
     hardware::{CpuFeatures, TimeZone},
     host::DeviceSource,
     name::{DeviceName, Names, VmName},
     size::{ByteSize, OptionalSize},
 };
+
+/// Linux uses only whole blocks of a virtio-mem device, so its size is rounded up to this.
+pub const MEMORY_BLOCK: ByteSize = ByteSize::mib(128);
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Extras {
@@ -22,7 +25,11 @@ pub struct Extras {
     pub queues: u32,
     /// The hypervisor fills this in.
     pub io_uring: crate::IoUring,
+    /// Whether the guest should get its headroom through a virtio-mem device.
+    pub virtio_mem: bool,
     pub lacks_cluster_card: bool,
+    /// The addresses that the filter of the cluster's card admits besides the VM's own.
+    pub further_addresses: Names<Ipv4Addr>,
     pub video_memory: OptionalSize,
     pub disk_limit: DiskLimit,
     /// Bytes per second, in each direction of each card; zero for no limit.
@@ -104,6 +111,10 @@ pub struct LiveExtras {
     pub disk_limits: Vec<DiskLimit>,
     /// One for each card.
     pub net_rates: Vec<u64>,
+    /// What its virtio-mem device gives it, if it has one.
+    pub plugged: Option<ByteSize>,
+    /// None without a card in the cluster's network.
+    pub further_addresses: Option<Names<Ipv4Addr>>,
     pub usb: Vec<UsbPlug>,
     pub drivers_cd: Option<PathBuf>,
 }

@@ -39,7 +39,7 @@ pub use domain::{
 };
 pub use element::Element;
 pub use error::{Cause, HypervisorError};
-pub use extras::{DiskLimit, Extras, LiveExtras, UsbPlug};
+pub use extras::{DiskLimit, Extras, LiveExtras, MEMORY_BLOCK, UsbPlug};
 pub use for_jobs::{
     BlockJob, BlockJobs, DomainDetails, FirmwareFiles, ForeignChange, ForeignDomain, ForeignDomains, FullHypervisor,
     TrialState, Trials, tpm_file,

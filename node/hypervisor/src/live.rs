@@ -85,7 +85,6 @@ pub struct LiveCard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Adjustment {
     Cpus(u32),
-    /// Set the memory, through the balloon.
     Memory(ByteSize),
     /// Grow a disk to a new size. Disks never shrink.
     Grow {
@@ -107,6 +106,8 @@ pub enum Adjustment {
     DiskLimit(DiskLimit),
     /// See [`Extras::net_rate`](super::Extras::net_rate).
     NetRate(u64),
+    /// See [`Extras::further_addresses`](super::Extras::further_addresses).
+    Addresses(waifud_model::name::Names<std::net::Ipv4Addr>),
     AttachUsb(UsbPlug),
     DetachUsb(UsbPlug),
 }
@@ -122,6 +123,7 @@ impl Adjustment {
             Self::Cd(_) => "CD",
             Self::AttachCard(_) | Self::MoveCard(_) | Self::DetachCard(_) => "network cards",
             Self::DiskLimit(_) | Self::NetRate(_) => "limits",
+            Self::Addresses(_) => "addresses",
             Self::AttachUsb(_) | Self::DetachUsb(_) => "USB devices",
         }
     }

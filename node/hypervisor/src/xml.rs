@@ -11,8 +11,9 @@ pub(super) use host_devices::usb_xml;
 
 use super::{
     disk_io::Virtio,
-    domain::{Accel, DomainSpec, Drive, Machine},
+    domain::{Accel, DomainSpec, Drive, Machine, Memory},
     error::HypervisorError,
+    extras::MEMORY_BLOCK,
     mark::Mark,
 };
 use askama::Template;
@@ -24,6 +25,7 @@ use waifud_model::{
     ids::{ClusterId, VmId},
     import::Loader,
     node::Arch,
+    size::ByteSize,
 };
 
 /// How many disks and cards can be attached to a guest between two starts. Each needs a PCI Express port of its own,
@@ -83,6 +85,8 @@ struct DomainXml<'a> {
     /// Whether the cards on bridges come before the cluster's. Guests name cards by their places, so the first card of an
     /// imported guest usually keeps its name.
     bridges_first: bool,
+    /// The size of its virtio-mem device in KiB, if it has one.
+    room: Option<u64>,
     ports: usize,
     root: DiskXml<'a>,
     disks: Vec<DiskXml<'a>>,
@@ -205,6 +209,7 @@ fn template<'a>(
     let (cpu_model, cpu_features) = if kind == DomainType::Test { (None, Vec::new()) } else { cpu(spec) };
     let uefi = spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64;
     let host_devices = HostDevicesXml::of(spec)?;
+    let room = room(spec).filter(|_| host_devices.count() == 0 && kind != DomainType::Test);
     let card_queues = if spec.card_model.is_virtio() { spec.extras.queues } else { 0 };
     let disks = spec.disks.iter().map(|extra| Ok(DiskXml::data(vm, extra, spec.disk_bus)?.of_domain(spec)));
     Ok(DomainXml {
@@ -234,7 +239,8 @@ fn template<'a>(
         hyperv: (spec.inherited.hyperv || spec.extras.windows) && kind == DomainType::Kvm,
         boot: order.devices().map(boot_device).collect(),
         bridges_first: !spec.inherited.bridges.is_empty(),
-        ports: ports(spec, host_devices.count()),
+        room,
+        ports: ports(spec, host_devices.count() + usize::from(room.is_some())),
         host_devices,
         root: DiskXml::root(vm, &spec.disk, spec.disk_bus)?.of_domain(spec),
         disks: disks.collect::<Result<_, HypervisorError>>()?,
@@ -251,6 +257,14 @@ fn template<'a>(
         seed: if !spec.extras.has_answers { seed } else { None },
         serial_log,
     })
+}
+
+/// The size of a guest's virtio-mem device in KiB. Its addresses are above 4 GiB, for which Linux sets 64 MiB aside: too much
+/// for a small guest.
+fn room(spec: &DomainSpec) -> Option<u64> {
+    let Memory { current, most } = spec.memory;
+    let fits = spec.extras.virtio_mem && spec.arch == Arch::X86_64 && current >= ByteSize::mib(512) && most > current;
+    fits.then(|| most.saturating_sub(current).as_kib().next_multiple_of(MEMORY_BLOCK.as_kib()))
 }
 
 /// The number of PCI Express ports that a domain needs: libvirt adds ports for the devices that are defined, but none

@@ -8,7 +8,9 @@
       {%- if queues > 0 %}
       <driver queues="{{ queues }}"/>
       {%- endif %}
+      {%- if !card.any_mac %}
       <filterref filter="{{ filter }}"/>
+      {%- endif %}
       {%- if !is_up %}
       <link state="down"/>
       {%- endif %}

@@ -10,7 +10,12 @@
     {{ mark|safe }}
   </metadata>
   {%- endif %}
+  {%- if let Some(room) = room %}
+  <maxMemory slots="1" unit="KiB">{{ spec.memory.current.as_kib() + room }}</maxMemory>
+  <memory unit="KiB">{{ spec.memory.current.as_kib() + room }}</memory>
+  {%- else %}
   <memory unit="KiB">{{ spec.memory.most.as_kib() }}</memory>
+  {%- endif %}
   <currentMemory unit="KiB">{{ spec.memory.current.as_kib() }}</currentMemory>
   {%- if !host_devices.dirs.is_empty() %}
   {#- virtiofsd reads and writes the guest's memory. #}
@@ -100,15 +105,25 @@
     {%- for feature in cpu_features %}
     <feature policy="{{ feature.policy }}" name="{{ feature.name }}"/>
     {%- endfor %}
+    {%- if room.is_some() %}
+    <numa>
+      <cell id="0" cpus="0-{{ spec.cpus.most - 1 }}" memory="{{ spec.memory.current.as_kib() }}" unit="KiB"/>
+    </numa>
+    {%- endif %}
   </cpu>
   {%- else if let Some(mode) = cpu_mode %}
-  {%- if is_one_socket || has_all_bits %}
+  {%- if is_one_socket || has_all_bits || room.is_some() %}
   <cpu mode="{{ mode }}">
     {%- if is_one_socket %}
     <topology sockets="1" cores="{{ spec.cpus.most }}" threads="1"/>
     {%- endif %}
     {%- if has_all_bits %}
     <maxphysaddr mode="passthrough"/>
+    {%- endif %}
+    {%- if room.is_some() %}
+    <numa>
+      <cell id="0" cpus="0-{{ spec.cpus.most - 1 }}" memory="{{ spec.memory.current.as_kib() }}" unit="KiB"/>
+    </numa>
     {%- endif %}
   </cpu>
   {%- else %}
@@ -192,6 +207,9 @@
       <mtu size="{{ spec.nic.mtu }}"/>
       <filterref filter="{{ spec.nic.filter }}">
         <parameter name="IP" value="{{ spec.nic.ip }}"/>
+        {%- for address in spec.extras.further_addresses.iter() %}
+        <parameter name="IP" value="{{ address }}"/>
+        {%- endfor %}
       </filterref>
       {%- let rate = spec.extras.net_rate %}
       {%- include "bandwidth.xml" %}
@@ -239,6 +257,16 @@
     <memballoon model="virtio" freePageReporting="on">
       <stats period="10"/>
     </memballoon>
+    {%- if let Some(room) = room %}
+    <memory model="virtio-mem">
+      <target>
+        <size unit="KiB">{{ room }}</size>
+        <node>0</node>
+        <block unit="KiB">2048</block>
+        <requested unit="KiB">0</requested>
+      </target>
+    </memory>
+    {%- endif %}
     <rng model="virtio">
       <backend model="random">/dev/urandom</backend>
     </rng>

@@ -67,6 +67,7 @@ pub(super) struct Dependencies<'a> {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) notes: Arc<waifud_vms::ahead::Notes>,
     pub(super) member_state: watch::Receiver<MemberState>,
+    pub(super) observed: watch::Receiver<Arc<waifud_control::ports::Observed>>,
     pub(super) periodic: &'a Periodic,
 }
 
@@ -90,6 +91,7 @@ pub(super) fn start(
         reconciler,
         notes,
         member_state,
+        observed,
         periodic,
     } = dependencies;
     let key = PrivateKey::load_or_make(&layout.cluster().mesh_key())?;
@@ -121,6 +123,7 @@ pub(super) fn start(
         key,
         port: config.network.mesh_port,
         observed_addresses: peers.observed_addresses(),
+        observed,
     };
     let (running, shown) = watch::channel(None);
     doctor.add_probe(Arc::new(Connections(peers.clone())));

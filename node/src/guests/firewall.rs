@@ -16,10 +16,11 @@ use waifud_common::{causes::chain, side_file::write_json};
 use waifud_consensus::Handle;
 use waifud_control::{
     firewall::{Firewall, HostNetworks},
+    further_addresses::{answers, users},
     ports::{Observed, Probe},
 };
 use waifud_macros::async_trait;
-use waifud_model::{firewall::Policy, ids::NodeId, side_files::HOST_NETWORKS};
+use waifud_model::{firewall::Policy, ids::NodeId, side_files::HOST_NETWORKS, vm::Vm};
 use waifud_net::{
     NetworkLayout,
     rules::{Enforcer, Filter, deletions},
@@ -53,6 +54,7 @@ struct Known {
     /// The index of the state at which that was read.
     index: Option<u64>,
     hosts: HostNetworks,
+    aliases: Vec<Vm>,
     policy: Arc<Policy>,
     filter: Filter,
     failure: Option<String>,
@@ -99,8 +101,10 @@ impl Keeper {
         }
         let hosts = known.recorded.host_networks(&self.observed.borrow().clone(), &known.hosts);
         let has_moved = hosts != known.hosts;
-        if is_new || has_moved {
-            known.policy = Arc::new(known.recorded.policy(&hosts));
+        let aliases = known.recorded.aliases(&self.observed.borrow().clone());
+        if is_new || has_moved || aliases != known.aliases {
+            known.policy = Arc::new(known.recorded.policy(&hosts, &aliases));
+            known.aliases = aliases;
         }
         let deleted = Some(*self.deletions.borrow());
         let written = known.filter.ensure(&self.layout, &known.policy).await;
@@ -158,6 +162,18 @@ impl Probe for Keeper {
             let seen = format!("{} has rules, and a card in the LAN", vm.name);
             let remedy = "remove that card, or filter it inside the guest";
             found.push(Finding::warning(Check::Other, seen, "rules do not cover that card", remedy));
+        }
+        let observed = self.observed.borrow().clone();
+        for (address, mut vms) in users(&recorded.with_further) {
+            vms.retain(|vm| observed.alive(vm.node).is_some() && answers(vm, address, &observed));
+            if let [first, second, ..] = vms[..]
+                && first.node == self.me
+            {
+                let seen =
+                    format!("{} and {} both answer for their further address {address}", first.name, second.name);
+                let remedy = "let the guests reach each other at their own addresses: multicast does not cross nodes";
+                found.push(Finding::warning(Check::Other, seen, "only one of them gets its packets", remedy));
+            }
         }
         if found.is_empty() && !policy.barriers.is_empty() {
             found.push(Finding::well(Check::Other, "the firewall's rules are in force"));

@@ -18,6 +18,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::{Handle, ReadError};
+use waifud_control::{further_addresses::holders, ports::Observed};
 use waifud_gossip::addresses::ObservedAddresses;
 use waifud_mesh::{Interface, Mesh, MeshConfig, MeshError, PacketLink, PrivateKey, host};
 use waifud_model::{
@@ -25,6 +26,7 @@ use waifud_model::{
     ids::NodeId,
     mesh::{MeshEnd, MeshKey},
     node::Node,
+    vm::Vm,
 };
 use waifud_net::{Members, OwnNetwork};
 
@@ -47,6 +49,7 @@ pub(crate) struct MeshSettings {
     pub(crate) port: u16,
     /// Addresses of the other nodes, as this node observes them.
     pub(crate) observed_addresses: watch::Receiver<Arc<ObservedAddresses>>,
+    pub(crate) observed: watch::Receiver<Arc<Observed>>,
 }
 
 /// The mesh while it is up, for the doctor.
@@ -111,7 +114,9 @@ impl MeshTask {
         let own = &self.settings.own;
         let mut setup = self.consensus.setup();
         let mut observed_addresses = self.settings.observed_addresses.clone();
-        let mut members = Arc::new(self.read().await?);
+        let mut observed = self.settings.observed.clone();
+        let mut recorded = self.read().await?;
+        let mut members = Arc::new(self.members(&recorded));
         let mut moved = moved(&observed_addresses.borrow_and_update());
         let interface = Interface { name: own.interface.clone(), mtu: own.mtu };
         let (mesh, link) = waifud_mesh::start(&interface, &self.config(&members, &moved)).await?;
@@ -134,14 +139,9 @@ impl MeshTask {
                     tokio::time::sleep_until(read_at + PAUSE).await;
                     read_at = Instant::now();
                     setup.borrow_and_update();
-                    let now = self.read().await?;
-                    if now != *members {
-                        members = Arc::new(now);
-                        show(&members);
-                        mesh.0.apply(&self.config(&members, &moved)).await?;
-                        check_at = self.route(&members).await;
-                    }
+                    recorded = self.read().await?;
                 }
+                Ok(()) = observed.changed(), if !recorded.1.is_empty() => {}
                 Ok(()) = observed_addresses.changed() => {
                     let now = self::moved(&observed_addresses.borrow_and_update());
                     if now != moved {
@@ -150,7 +150,25 @@ impl MeshTask {
                     }
                 }
             }
+            let now = self.members(&recorded);
+            if now != *members {
+                members = Arc::new(now);
+                show(&members);
+                mesh.0.apply(&self.config(&members, &moved)).await?;
+                check_at = self.route(&members).await;
+            }
         }
+    }
+
+    /// Adds each further address to the node of the VM that has it now.
+    fn members(&self, (recorded, vms): &(Members, Vec<Vm>)) -> Members {
+        let mut members = recorded.clone();
+        for (address, vm) in holders(vms, &self.settings.observed.borrow()) {
+            if recorded.nodes.iter().any(|node| node.id == vm.node && !node.subnet.contains(&address)) {
+                members.foreign.entry(vm.node).or_default().push(address);
+            }
+        }
+        members
     }
 
     fn config(&self, members: &Members, moved: &BTreeMap<NodeId, SocketAddr>) -> MeshConfig {
@@ -161,10 +179,13 @@ impl MeshTask {
         }
     }
 
-    async fn read(&self) -> Result<Members, ReadError> {
+    /// The members, and the VMs with further addresses.
+    async fn read(&self) -> Result<(Members, Vec<Vm>), ReadError> {
         self.consensus
             .read(|view| {
-                Ok(Members { nodes: view.hosts()?, peers: view.net_peers()?, foreign: view.foreign_addresses()? })
+                let members =
+                    Members { nodes: view.hosts()?, peers: view.net_peers()?, foreign: view.foreign_addresses()? };
+                Ok((members, view.vms_with_further_addresses()?))
             })
             .await
     }

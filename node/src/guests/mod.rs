@@ -17,6 +17,7 @@ pub(crate) mod documents;
 pub(crate) mod end_lease;
 pub(crate) mod firewall;
 pub(crate) mod forwards;
+pub(crate) mod further_addresses;
 pub(crate) mod host_registration;
 pub(crate) mod instance;
 pub(crate) mod lan;

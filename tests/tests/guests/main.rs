@@ -18,6 +18,8 @@ mod firewall;
 mod foreign;
 mod foreign_changes;
 mod forwards;
+mod further;
+mod growth;
 mod guest;
 mod hardware;
 mod import;

@@ -301,6 +301,7 @@ pub(crate) mod tests {
             outside: Default::default(),
             also_reaches: Default::default(),
             passive: false,
+            further_addresses: Default::default(),
             expires_at: None,
             expiry_waits: false,
         }
@@ -360,6 +361,8 @@ pub(crate) mod tests {
               "cluster_card": true,
               "multiqueue": false,
               "generation_id": false,
+              "virtio_mem": false,
+              "any_mac": false,
               "ssh_keys": [
                 "ssh-ed25519 AAAA me"
               ],

@@ -70,8 +70,8 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<Vec<String>>)]
             pub bridges: Option<Vec<BridgeName>>,
-            /// Gives it the `cpu_model`, `cpu_features`, `machine`, `multiqueue` and `generation_id` of a new VM, except those
-            /// that the request names.
+            /// Gives it the `cpu_model`, `cpu_features`, `machine`, `multiqueue`, `generation_id` and `virtio_mem` of a new VM,
+            /// except those that the request names.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub upgrade_hardware: bool,
             /// The time from now after which it is deleted, such as `2h`; `+2h`, which adds to its expiry; or `never`.

@@ -89,6 +89,7 @@ pub(crate) async fn to_vm(
         // These may name the addresses of the original.
         spec.cloud_init.network_config = None;
         spec.hardware.macs = CardMacs::default();
+        (spec.further_addresses, spec.hardware.any_mac) = Default::default();
         spec.hardware.devices = Default::default();
         // It may name VMs that the caller cannot see.
         if !caller.scope.is_whole() {

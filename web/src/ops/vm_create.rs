@@ -248,6 +248,9 @@ async fn decide(
     let hardware = &mut plan.spec.hardware;
     hardware.lan_dhcp = level >= level::FOURTH && hardware.os.is_other() && version.format != ImageFormat::Iso;
     platform::equip(hardware, level, stated);
+    if level >= level::FIFTH && stated.virtio_mem.is_none() && platform::suits_virtio_mem(&plan.spec) {
+        plan.spec.hardware.virtio_mem = true;
+    }
     let limits = limits(app, actor).await?;
     // A maximum memory that the cluster chose would use up a quota.
     if request.memory_max.is_none() && limits.quota.memory.is_some() {

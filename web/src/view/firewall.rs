@@ -29,7 +29,7 @@ impl Seen {
             app.consensus.read(move |view| Ok((Firewall::read(view, is_drill)?, view.vms_brief()?))).await?;
         let is_seen = |vm: &Vm| vm.phase == Phase::Live && scope.has(&vm.spec.labels);
         firewall.vms = all.into_iter().map(|brief| brief.vm).filter(is_seen).collect();
-        let policy = firewall.policy(&firewall.host_networks(&app.observed(), &Default::default()));
+        let policy = firewall.policy(&firewall.host_networks(&app.observed(), &Default::default()), &[]);
         Ok(Self { rules: firewall.rules, policy, vms: firewall.vms, scope: scope.clone() })
     }
 

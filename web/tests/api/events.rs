@@ -103,6 +103,11 @@ async fn event_list_pages_forward_and_ends_with_the_newest() {
                 "field": "generation_id",
                 "new": "true",
                 "old": "false"
+              },
+              {
+                "field": "virtio_mem",
+                "new": "true",
+                "old": "false"
               }
             ],
             "command": "create_vm",

@@ -38,6 +38,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "rejected": []
           },
           "vm": {
+            "any_mac": false,
             "autostart": true,
             "boot_order": "disk,cd",
             "card_model": "virtio",
@@ -91,7 +92,8 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "user_data": {
               "digest": "44a7aa615851ed828929d5a31adb55d30d53c0ae1cd151fbd5e17f68300f66d6",
               "size": 30
-            }
+            },
+            "virtio_mem": true
           }
         }
     "#]]
@@ -258,6 +260,7 @@ async fn dry_run_creates_no_vm() {
           "cpus": 2,
           "disk": 10737418240,
           "hardware": {
+            "any_mac": false,
             "boot_order": "disk,cd",
             "card_model": "virtio",
             "cluster_card": true,
@@ -272,7 +275,8 @@ async fn dry_run_creates_no_vm() {
             "os": "other",
             "pool": "default",
             "secure_boot": false,
-            "tpm": false
+            "tpm": false,
+            "virtio_mem": true
           },
           "memory": 1073741824,
           "placement": {

@@ -140,13 +140,15 @@ pub struct NodeSeen {
     pub lan: BTreeMap<VmId, Vec<std::net::IpAddr>>,
     /// The TCP ports that answer in its guests, of those that share a forward.
     pub answers: BTreeMap<VmId, Vec<u16>>,
+    /// The further addresses that its guests share with other VMs, and answer for.
+    pub further: BTreeMap<VmId, Vec<Ipv4Addr>>,
     /// Its own networks; none if it is a witness or too old.
     pub networks: Option<HostNetworks>,
     /// The floating addresses that it holds, each with whether it [is shared](crate::forwards::Holder::is_shared). None if it
     /// is too old to report them.
     pub floating: Option<BTreeMap<Ipv4Addr, bool>>,
     /// All its addresses, except its gateway and floating ones; none if it is too old.
-    pub addresses: Option<BTreeSet<std::net::Ipv4Addr>>,
+    pub addresses: Option<BTreeSet<Ipv4Addr>>,
     /// None if it is a witness or too old.
     pub borders: Option<Borders>,
     pub images: BTreeSet<Blake3>,

@@ -106,6 +106,14 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::passive", omitted: "std::ops::Not::not",
                     since: $crate::level::FIFTH,
                 }
+                /// Addresses of the cluster's network that the guest may use besides its own, separated by commas. VMs can share
+                /// one, as keepalived and kube-vip do.
+                further_addresses {
+                    type: $crate::name::Names<std::net::Ipv4Addr>, json: String,
+                    default: Default::default(), takes: LiveOrNextStart, scoped: Limited,
+                    missing: "waifud_model::settings::default::further_addresses",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::FIFTH,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {
@@ -276,6 +284,19 @@ macro_rules! vm_settings {
                     type: bool, json: bool, default: false, takes: NextStart, scoped: Free,
                     missing: "waifud_model::settings::default::generation_id", omitted: "std::ops::Not::not",
                     since: $crate::level::FOURTH,
+                }
+                /// Whether a guest on x86 boots with just its memory, and gets more through a virtio-mem device. New VMs have
+                /// that. Otherwise, and below 512 MiB, it boots with its maximum, and a balloon takes the rest.
+                virtio_mem {
+                    type: bool, json: bool, default: false, takes: NextStart, scoped: Free,
+                    missing: "waifud_model::settings::default::virtio_mem", omitted: "std::ops::Not::not",
+                    since: $crate::level::FIFTH,
+                }
+                /// Whether its cards on bridges may send from any MAC address, as CARP, macvlan and VMs inside it need.
+                any_mac {
+                    type: bool, json: bool, default: false, takes: NextStart, scoped: Limited,
+                    missing: "waifud_model::settings::default::any_mac", omitted: "std::ops::Not::not",
+                    since: $crate::level::FIFTH,
                 }
             }
         }

@@ -48,6 +48,14 @@ pub(in crate::state) fn allow(
         super::forwards::may_join(view, scope, None, &after.labels)?;
         super::firewall::may_label(view, scope, None, &after.labels)?;
     }
+    // With these, a guest could pass as another machine.
+    let had_addresses = before.filter(|spec| !spec.passive || after.passive).map(|spec| &spec.further_addresses);
+    if !after.further_addresses.is_subset(had_addresses.unwrap_or(&Default::default())) {
+        super::bad("further_addresses", "a token with a scope cannot give a VM these; an administrator can")?;
+    }
+    if after.hardware.any_mac && before.is_none_or(|spec| !spec.hardware.any_mac) {
+        super::bad("any_mac", "a token with a scope cannot allow that; an administrator can")?;
+    }
     let Some(limits) = limits else { return Ok(()) };
     // Such a token has no bridges, and that refusal says more.
     let wants_card = limits.reaches_scope && !after.hardware.bridges.is_empty();

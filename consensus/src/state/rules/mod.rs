@@ -15,6 +15,7 @@ pub(super) mod expiry;
 pub(super) mod failovers;
 pub(super) mod firewall;
 pub(super) mod forwards;
+mod further_addresses;
 pub(super) mod hosts;
 pub(super) mod imports;
 pub(super) mod limits;

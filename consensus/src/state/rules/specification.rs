@@ -62,6 +62,9 @@ pub(super) fn fits_on(
     if before.is_none_or(|before| before.hardware.macs != spec.hardware.macs) {
         macs_are_free(view, id, spec)?;
     }
+    if before.is_some() {
+        super::further_addresses::are_usable(view, before, spec)?;
+    }
     if let Some(why) = view.pool_misfit(node, Some(id), before, spec)? {
         return Ok(bad("pool", format!("{} {why}", node.name))?);
     }

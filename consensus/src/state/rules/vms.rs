@@ -81,6 +81,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
     start_order::has_no_cycle(view, &create.name, &create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
     let mut vm = create.record(free_address(view, &node, create)?, now);
+    super::further_addresses::of_new(view, &mut vm, create.past.is_some())?;
     vm.history.deletion = None;
     expiry::changed(&vm, &Patch::from(vm.expiry.map(Some)))?;
     // If another VM has its former MAC, the guest needs another instance-id to configure its network again.
@@ -96,8 +97,10 @@ pub(super) fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Re
     let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
     let unusable = |ip| network::unusable(cluster.cidr, cluster.subnet_prefix, ip);
     let withheld = view.withheld_addresses(Some(create.id))?;
+    let users = view.vms_with_further_addresses()?;
+    let user_of = |ip: Ipv4Addr| users.iter().find(|vm| vm.spec.further_addresses.contains(&ip));
     if let Some(ip) = create.address {
-        let why = if let Some(holder) = view.vm_by_ip(ip)? {
+        let why = if let Some(holder) = view.vm_by_ip(ip)?.as_ref().or(user_of(ip)) {
             Some(format!("belongs to VM {}", holder.name))
         } else if let Some(holder) = view.vm_by_mac(Mac::of(ip))? {
             Some(format!("is not free: VM {} has the MAC address that belongs to it", holder.name))
@@ -112,7 +115,7 @@ pub(super) fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Re
     let is_usable = |ip: &Ipv4Addr| network::is_guest(node.subnet, *ip) || (works_anywhere && unusable(*ip).is_none());
     let former = create.past.as_ref().map(|past| past.ip).filter(is_usable);
     for ip in former.into_iter().chain(network::guest_addresses(node.subnet, view.last_guest_ip(node.id)?)) {
-        if !withheld.contains(&ip) && !view.has_guest_ip(ip)? {
+        if !withheld.contains(&ip) && user_of(ip).is_none() && !view.has_guest_ip(ip)? {
             return Ok(ip);
         }
     }

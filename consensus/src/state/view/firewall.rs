@@ -29,6 +29,11 @@ impl View<'_> {
         Ok(recorded.into_iter().chain(self.all_ahead()?.into_iter().map(|ahead| ahead.vm)).collect())
     }
 
+    /// The VMs with further addresses, without their documents.
+    pub fn vms_with_further_addresses(&self) -> Result<Vec<Vm>, ReadError> {
+        self.vms_with("further_addresses")
+    }
+
     /// The live VMs with an expiry, without their documents.
     pub fn expiring_vms(&self) -> Result<Vec<Vm>, ReadError> {
         let mut vms = self.vms_with("expiry")?;

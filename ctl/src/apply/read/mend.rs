@@ -100,6 +100,7 @@ pub(super) fn settings_as_text(tree: &mut Tree) {
         "start_after",
         "devices",
         "backup_without",
+        "further_addresses",
         "vlans",
         "time_zone",
         "disk_rate",
@@ -109,10 +110,14 @@ pub(super) fn settings_as_text(tree: &mut Tree) {
         let Some(value) = tree.value.get_mut(field) else { continue };
         let pairs: Option<Vec<_>> = match &*value {
             Value::Number(number) if field != "spread" => Some(vec![number.to_string()]),
-            Value::Array(items) if matches!(field, "start_after" | "devices" | "backup_without" | "vlans") => items
-                .iter()
-                .map(|item| item.as_str().map(str::to_owned).or(item.as_u64().map(|id| id.to_string())))
-                .collect(),
+            Value::Array(items)
+                if matches!(field, "start_after" | "devices" | "backup_without" | "further_addresses" | "vlans") =>
+            {
+                items
+                    .iter()
+                    .map(|item| item.as_str().map(str::to_owned).or(item.as_u64().map(|id| id.to_string())))
+                    .collect()
+            }
             Value::Object(labels) => {
                 labels.iter().map(|(key, value)| Some(format!("{key}={}", value.as_str()?))).collect()
             }

@@ -47,6 +47,7 @@ fn null_clears_only_what_can_be_empty() {
         "description",
         "node_labels",
         "also_reaches",
+        "further_addresses",
         "spread",
         "start_after",
         "devices",

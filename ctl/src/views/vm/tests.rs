@@ -228,6 +228,8 @@ fn vm_details_and_yaml() {
           cluster_card: true
           multiqueue: false
           generation_id: false
+          virtio_mem: false
+          any_mac: false
           ssh_keys:
           - ssh-ed25519 AAAA me
           - ssh-rsa BBBB you

@@ -1,5 +1,5 @@
 //! The vendor-data that guests get if the cluster has none of its own. It has a cloud-config with which
-//! cloud-init reports its end, and scripts for the search domain, cards in the LAN, the guest agent, and the machine-id of a copy.
+//! cloud-init reports its end, and scripts for the search domain, cards in the LAN, the guest agent, new memory, and the machine-id of a copy.
 //!
 //! The scripts are not `runcmd` or `packages`, because cloud-init merges cloud-configs by key: a user's own list would
 //! replace ours. It keeps the scripts of vendor-data apart (22.4 `cloudinit/config/cc_scripts_vendor.py`) and runs them
@@ -15,6 +15,7 @@ use std::borrow::Cow;
 const SEARCH_DOMAIN: &str = include_str!("vendor_data/search-domain");
 const LAN_CARDS: &str = include_str!("vendor_data/lan-cards");
 const MACHINE_ID: &str = include_str!("vendor_data/machine-id");
+const NEW_MEMORY: &str = include_str!("vendor_data/new-memory");
 const GUEST_AGENT: &str = include_str!("vendor_data/guest-agent");
 
 /// A line that none of the parts contains.
@@ -25,7 +26,8 @@ pub(super) fn render(instance: &Instance) -> Cow<'_, [u8]> {
         return Cow::Borrowed(given.as_bytes());
     }
     let mut scripts = part("x-shellscript", "waifud-guest-agent", GUEST_AGENT)
-        + &part("x-shellscript", "waifud-machine-id", MACHINE_ID);
+        + &part("x-shellscript", "waifud-machine-id", MACHINE_ID)
+        + &part("x-shellscript", "waifud-new-memory", NEW_MEMORY);
     let has_own_network = instance.cloud_init.network_config.is_some();
     if !has_own_network && !instance.cards.possible.is_empty() {
         let macs: Vec<_> = instance.cards.possible.iter().map(ToString::to_string).collect();

@@ -11,6 +11,7 @@
 mod cpus;
 mod exec;
 mod file;
+mod memory;
 #[cfg(test)]
 mod tests;
 

@@ -120,6 +120,8 @@ impl Guest {
                 fixed: spec.extras.fixed.clone(),
                 disk_limits: vec![spec.extras.disk_limit],
                 net_rates: vec![spec.extras.net_rate],
+                plugged: None,
+                further_addresses: Some(spec.extras.further_addresses.clone()),
                 usb: Vec::new(),
                 drivers_cd: spec.extras.drivers_cd.clone(),
             },
@@ -213,6 +215,7 @@ impl Guest {
             Adjustment::DetachCard(mac) => spec.cards.retain(|card| card.mac != *mac),
             Adjustment::DiskLimit(limit) => spec.extras.disk_limit = *limit,
             Adjustment::NetRate(rate) => spec.extras.net_rate = *rate,
+            Adjustment::Addresses(all) => spec.extras.further_addresses.clone_from(all),
             Adjustment::AttachUsb(_) | Adjustment::DetachUsb(_) => return Err(not_live("the fake has no USB")),
         }
         Ok(())

@@ -117,6 +117,7 @@ pub fn hardware_summary(spec: &VmSpec) -> String {
         ("nested", hardware.nested),
         ("multiqueue", hardware.multiqueue),
         ("generation_id", hardware.generation_id),
+        ("virtio_mem", hardware.virtio_mem),
     ];
     let flags = flags.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name);
     let later = [

@@ -48,6 +48,12 @@ pub fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host<'_>) -> 
         spec.hardware.generation_id = xml.find("genid").is_some();
         xml.remove(&["genid"]);
     }
+    if host.feature_level >= level::FIFTH && xml.get("devices/memory@model") == Some("virtio-mem") {
+        spec.hardware.virtio_mem = true;
+        xml.remove(&["maxMemory"]);
+        xml.find_mut("devices").into_iter().for_each(|devices| devices.remove(&["memory"]));
+        xml.find_mut("cpu").into_iter().for_each(|cpu| cpu.remove(&["numa"]));
+    }
     let xml = &xml;
     spec.cpus = cpus(xml, host, &mut found);
     // libvirt reports KiB.

@@ -2,14 +2,15 @@
 //! complete a change itself, the result is an [`Awaited`], and the caller polls [`Session::progress`].
 
 use super::{
-    cards::connect,
+    cards::{connect, with_addresses},
     explain::not_live,
     ffi::Handle,
     live::Description,
+    memory::Device,
     session::{Result, Session, refused},
 };
 use crate::{
-    Adjustment, Card, Cause, DiskLimit, ExtraDisk, HypervisorError, IoUring, UsbPlug,
+    Adjustment, Card, Cause, DiskLimit, Element, ExtraDisk, HypervisorError, IoUring, UsbPlug,
     xml::{card_xml, cd_xml, data_disk_xml, usb_xml},
 };
 use std::path::Path;
@@ -21,8 +22,11 @@ const WHAT: &str = "adjust";
 /// A change that the guest has yet to complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Awaited {
-    /// The balloon has to take or return memory until the guest has this much.
-    Memory(ByteSize),
+    /// The guest has to take or return memory until it has this much. `plugs` is whether its virtio-mem device has a part in that.
+    Memory {
+        wanted: ByteSize,
+        plugs: bool,
+    },
     /// The guest has to release the disk in this slot.
     Disk(u8),
     /// The guest has to release the network card with this MAC address.
@@ -65,6 +69,12 @@ impl Session {
             Adjustment::DetachCard(mac) => subject.detach_card(*mac),
             Adjustment::DiskLimit(limit) => subject.limit_disks(*limit).map(|()| None),
             Adjustment::NetRate(rate) => subject.limit_cards(*rate).map(|()| None),
+            Adjustment::Addresses(further) => {
+                let card = with_addresses(&subject.xml()?, further);
+                subject
+                    .update(&card.ok_or_else(|| subject.cannot("it has no card in the cluster's network"))?.to_string())
+                    .map(|()| None)
+            }
             Adjustment::AttachUsb(plug) if subject.guest.usb().contains(plug) => Ok(None),
             Adjustment::AttachUsb(plug) => subject.plug_in(&usb_xml(*plug)).map(|()| None),
             Adjustment::DetachUsb(plug) if !subject.guest.usb().contains(plug) => Ok(None),
@@ -72,12 +82,23 @@ impl Session {
         }
     }
 
+    /// Lets the balloon take what a guest cannot give back to its virtio-mem device. The kernel keeps some pages in place.
+    /// False if there is nothing of that kind.
+    pub(super) fn squeeze(&self, vm: VmId, wanted: ByteSize) -> Result<bool> {
+        let subject = self.subject(vm, "memory")?;
+        let plugged = subject.guest.memory_device().map(Device::plugged);
+        let Some(plugged) = plugged.filter(|plugged| ByteSize::ZERO < *plugged && *plugged < wanted) else {
+            return Ok(false);
+        };
+        subject.divide_memory(wanted, plugged).map(|()| true)
+    }
+
     /// How far the guest is with a change that it was asked to complete.
     pub(super) fn progress(&self, vm: VmId, awaited: Awaited) -> Result<Progress> {
         let Some(handle) = self.active(WHAT, vm)? else { return Ok(Progress::Done) };
         let guest = describe(vm, &handle)?;
         Ok(match awaited {
-            Awaited::Memory(wanted) => match guest.memory().current {
+            Awaited::Memory { wanted, .. } => match guest.memory().current {
                 now if now == wanted => Progress::Done,
                 now => Progress::Memory(now),
             },
@@ -127,12 +148,28 @@ impl Subject<'_> {
         if memory > have.most {
             return Err(self.cannot(format!("it was started with {}", have.most)));
         }
-        if memory == have.current {
+        let device = self.guest.memory_device();
+        if memory == have.current && device.is_none() {
             return Ok(None);
         }
-        let asked = self.handle.set_memory_flags(memory.as_kib(), sys::VIR_DOMAIN_MEM_LIVE);
-        asked.map_err(|e| self.explain(&e))?;
-        Ok(Some(Awaited::Memory(memory)))
+        let share = device.map_or(ByteSize::ZERO, |device| device.share_of(memory, have.most));
+        self.divide_memory(memory, share)?;
+        Ok(Some(Awaited::Memory { wanted: memory, plugs: share > ByteSize::ZERO }))
+    }
+
+    /// Asks for a share of the memory from the virtio-mem device, and for the rest from the balloon.
+    fn divide_memory(&self, memory: ByteSize, share: ByteSize) -> Result<()> {
+        if let Some(mut xml) = self.xml()?.find("devices/memory").cloned() {
+            xml.set_text("target/requested", &share.as_kib().to_string());
+            self.update(&xml.to_string())?;
+        }
+        let asked = self.handle.set_memory_flags(memory.saturating_sub(share).as_kib(), sys::VIR_DOMAIN_MEM_LIVE);
+        asked.map(drop).map_err(|e| self.explain(&e))
+    }
+
+    fn xml(&self) -> Result<Element> {
+        let xml = self.handle.xml_desc(0).map_err(|e| self.explain(&e))?;
+        Element::parse(&xml).map_err(|source| HypervisorError::Refused { what: WHAT, vm: self.vm, source })
     }
 
     fn grow(&self, slot: Option<u8>, size: ByteSize) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Connects a running guest's network cards to their bridges and VLANs.
+//! Connects a running guest's network cards to their bridges and VLANs, and changes what their filters admit.
 //!
 //! libvirt 9.0 cannot set VLANs, so waifud sets them on the port. A card with VLANs is defined with its link down, and
 //! the link comes up after they are set. So the guest is never in the untagged LAN, even if another program starts it.
@@ -8,13 +8,55 @@ use super::{
     ffi::Handle,
     live::{Description, InterfaceDevice},
 };
-use crate::{Card, Cause, Mark, xml::card_xml};
+use crate::{Card, Cause, Element, Mark, xml::card_xml};
+use serde::Deserialize;
+use std::net::Ipv4Addr;
 use virt::sys;
-use waifud_model::{ids::VmId, name::BridgeName};
+use waifud_model::{
+    ids::VmId,
+    name::{BridgeName, Names},
+};
 use waifud_net::vlans::Port;
 
 /// What [`LiveCard::vlans`](crate::LiveCard::vlans) says of a card that waits for [`connect`].
 const DISCONNECTED: &str = "disconnected";
+
+/// A card's filter in a domain's description.
+#[derive(Debug, Deserialize)]
+pub(super) struct Filter {
+    #[serde(default)]
+    parameter: Vec<Parameter>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Parameter {
+    #[serde(rename = "@name")]
+    name: String,
+    #[serde(rename = "@value")]
+    value: String,
+}
+
+impl Filter {
+    /// The addresses after the VM's own. None for a card on a bridge, which has no addresses.
+    pub(super) fn further(&self) -> Option<Names<Ipv4Addr>> {
+        let mut all = self.parameter.iter().filter(|one| one.name == "IP").filter_map(|one| one.value.parse().ok());
+        all.next().map(|_own| all.collect())
+    }
+}
+
+/// The XML of the cluster's card in a domain, with these further addresses.
+pub(super) fn with_addresses(domain: &Element, further: &Names<Ipv4Addr>) -> Option<Element> {
+    let mut cards = domain.find("devices")?.all("interface");
+    let mut card = cards.find(|card| card.get("filterref/parameter@name") == Some("IP"))?.clone();
+    let parameters = &mut card.find_mut("filterref")?.children;
+    parameters.truncate(1);
+    for address in further.iter() {
+        let mut parameter = Element::new("parameter");
+        parameter.set("name", "IP").set("value", &address.to_string());
+        parameters.push(parameter);
+    }
+    Some(card)
+}
 
 /// The VLANs of a card. Those that other tools have set on a card without any are not reported, and so stay.
 pub(super) fn vlans(card: &InterfaceDevice, started_from: &Mark) -> String {
@@ -33,7 +75,7 @@ pub(super) fn connect(vm: VmId, handle: &Handle, card: &Card) -> Result<(), Caus
     let update = |bridge: &BridgeName, is_up| {
         let xml = card_xml(
             vm,
-            &Card { bridge: bridge.clone(), ..card.clone() },
+            &Card { bridge: bridge.clone(), any_mac: there.filterref.is_none(), ..card.clone() },
             guest.card_model(),
             there.driver.queues,
             is_up,
@@ -67,7 +109,7 @@ pub(super) fn connect_all(handle: &Handle, mark: &Mark) -> Result<(), Cause> {
     for (mac, vlans) in &mark.vlans {
         let Some((mac, there)) = mac.parse().ok().and_then(|mac| Some((mac, guest.card(mac)?))) else { continue };
         let (Ok(bridge), Ok(vlans)) = (there.bridge().parse(), vlans.parse()) else { continue };
-        let card = Card { mac, bridge, vlans: Some(vlans), rate: there.rate() };
+        let card = Card { mac, bridge, vlans: Some(vlans), rate: there.rate(), any_mac: there.filterref.is_none() };
         if there.is_up()
             && let Err(error) = connect(mark.vm, handle, &card)
         {

@@ -14,7 +14,7 @@ use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// How long a query about a guest may wait for its agent.
-const ASK_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const ASK_WITHIN: Duration = Duration::from_secs(1);
 
 impl Libvirt {
     /// Lets the guest use this many CPUs.

@@ -40,13 +40,13 @@ pub(super) struct Description {
 
 /// An amount of memory; libvirt uses KiB.
 #[derive(Debug, Deserialize)]
-struct Amount {
+pub(super) struct Amount {
     #[serde(rename = "$text")]
     kib: u64,
 }
 
 impl Amount {
-    const fn size(&self) -> ByteSize {
+    pub(super) const fn size(&self) -> ByteSize {
         ByteSize::bytes(self.kib.saturating_mul(1024))
     }
 }
@@ -108,6 +108,7 @@ struct Devices {
     interface: Vec<InterfaceDevice>,
     serial: Vec<SerialDevice>,
     hostdev: Vec<HostDevice>,
+    memory: Vec<super::memory::Device>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -196,6 +197,7 @@ pub(super) struct InterfaceDevice {
     target: Option<Target>,
     link: Option<Link>,
     bandwidth: Option<Bandwidth>,
+    pub(super) filterref: Option<super::cards::Filter>,
     #[serde(default)]
     pub(super) driver: Virtio,
 }
@@ -261,6 +263,10 @@ impl Description {
 
     pub(super) const fn memory(&self) -> Memory {
         Memory { current: self.current_memory.size(), most: self.memory.size() }
+    }
+
+    pub(super) fn memory_device(&self) -> Option<&super::memory::Device> {
+        self.devices.memory.first()
     }
 
     /// The machine type. While the guest is on, libvirt gives the version for which `q35` stands.
@@ -345,6 +351,8 @@ impl Description {
                 .filter(|card| card.tap().is_some())
                 .map(InterfaceDevice::rate)
                 .collect(),
+            plugged: self.memory_device().map(super::memory::Device::plugged),
+            further_addresses: self.devices.interface.iter().find_map(|card| card.filterref.as_ref()?.further()),
             usb: self.usb(),
             drivers_cd: drivers.and_then(DiskDevice::path).map(Path::to_owned),
         }

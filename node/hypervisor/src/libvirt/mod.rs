@@ -34,6 +34,7 @@ mod groups;
 mod lane;
 mod live;
 mod measure;
+mod memory;
 mod migration;
 mod power;
 mod probe;
@@ -74,11 +75,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a guest may take to release a device: Linux needs this long to write back a disk that is in use. A guest
 /// that does not see the request, because it is still booting or has no driver, never releases it.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a guest's balloon may stay unchanged before it counts as stuck. QEMU reports its size once a second.
-const BALLOON_STUCK: Duration = Duration::from_secs(4);
-/// How long to wait for a balloon that is moving. It continues by itself afterwards, and later queries show its
-/// progress.
-const BALLOON_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Longer than any start takes. It holds up no other call, and the caller has a deadline that fits the guest.
 const START_WITHIN: Duration = Duration::from_hours(12);
@@ -158,32 +154,6 @@ impl Libvirt {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Waits for a balloon while it is moving.
-    async fn await_balloon(&self, vm: VmId, what: &'static str, awaited: Awaited) -> Result<(), HypervisorError> {
-        let began = Instant::now();
-        let mut had = None;
-        let mut moved = None;
-        loop {
-            let Progress::Memory(now) = self.progress(vm, awaited).await? else { return Ok(()) };
-            if had.is_some_and(|had| had != now) {
-                moved = Some(Instant::now());
-            }
-            had = Some(now);
-            if moved.unwrap_or(began).elapsed() >= BALLOON_STUCK {
-                let why = if moved.is_some() {
-                    Cause::new(format!("it has no more to give back, and is left with {now}"))
-                } else {
-                    Cause::new("its balloon driver does not react")
-                };
-                return Err(HypervisorError::NotLive { vm, what, why });
-            }
-            if began.elapsed() >= BALLOON_TIMEOUT {
-                return Ok(());
-            }
-            sleep(POLL_INTERVAL).await;
-        }
     }
 
     async fn progress(&self, vm: VmId, awaited: Awaited) -> Result<Progress, HypervisorError> {
@@ -299,7 +269,7 @@ impl Hypervisor for Libvirt {
 
     async fn find(&self, vm: VmId) -> Result<Option<Domain>, HypervisorError> {
         let Some(domain) = self.look_at(vm).await? else { return Ok(None) };
-        Ok(Some(self.with_used_cpus(domain).await))
+        Ok(Some(self.with_used_memory(self.with_used_cpus(domain).await).await))
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError> {
@@ -364,7 +334,7 @@ impl Hypervisor for Libvirt {
         let change = adjustment.clone();
         let adjust = move |session: &Session| session.adjust(vm, &change);
         match self.on(vm, "change", "adjust a guest", adjust).await? {
-            Some(awaited @ Awaited::Memory(_)) => self.await_balloon(vm, what, awaited).await,
+            Some(awaited @ Awaited::Memory { .. }) => self.await_memory(vm, what, awaited).await,
             Some(awaited) => self.await_release(vm, what, awaited).await,
             None => match adjustment {
                 Adjustment::Cpus(cpus) => self.use_cpus(vm, what, *cpus).await,

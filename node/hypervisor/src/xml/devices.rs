@@ -212,7 +212,8 @@ pub(super) struct CardXml<'a> {
 
 impl<'a> CardXml<'a> {
     pub(super) fn new(card: &'a Card, model: CardModel, queues: u32, is_up: bool) -> Self {
-        let tap = (!is_bridge_mac(card.mac)).then(|| format!("{CARD_TAP}{}", card.mac.to_string().replace(':', "")));
+        let tap = (card.any_mac || !is_bridge_mac(card.mac))
+            .then(|| format!("{CARD_TAP}{}", card.mac.to_string().replace(':', "")));
         Self { card, model, queues, filter: LAN_FILTER, tap, is_up }
     }
 }

@@ -19,6 +19,7 @@ fn equipped() -> DomainSpec {
         bridge: bridge.parse().unwrap(),
         rate: Default::default(),
         vlans: Default::default(),
+        any_mac: false,
     };
     DomainSpec {
         seed: Some(PathBuf::from("/volumes/a.seed")),
@@ -120,6 +121,16 @@ fn domain_for_windows_with_devices_of_the_host() {
         ..todays()
     };
     expect_file!["goldens/kvm-windows.xml"].assert_eq(&xml(&spec, None));
+}
+
+#[test]
+fn headroom_is_a_device_and_further_addresses_pass() {
+    let mut spec = DomainSpec { extras: todays(), ..equipped() };
+    spec.memory = Memory { current: ByteSize::mib(512), most: ByteSize::mib(1000) };
+    spec.extras.virtio_mem = true;
+    spec.extras.further_addresses = "10.77.2.200".parse().unwrap();
+    spec.cards[0].any_mac = true;
+    expect_file!["goldens/kvm-growing.xml"].assert_eq(&xml(&spec, None));
 }
 
 #[test]

@@ -371,6 +371,7 @@ async fn cards(stage: &Stage, vm: VmId, shell: &mut Shell) {
         bridge: BRIDGE.parse().unwrap(),
         rate: Default::default(),
         vlans: Default::default(),
+        any_mac: false,
     };
     for _ in 0..2 {
         stage.adjust(vm, Adjustment::AttachCard(card(1))).await;

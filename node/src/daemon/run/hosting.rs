@@ -69,6 +69,7 @@ pub(super) struct Member<'a> {
 async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
     let Member { node, config, ref cluster, ref record, ref facts, observer, store, doctor, tracker, stop, .. } =
         member;
+    let observed = observer.observed();
     let LocalNode { consensus, gossip, vms, .. } = node;
     let (layout, periodic) = (&Layout::new(&config.node.data_dir), &vms.periodic);
     // A drill must not take the addresses of the real cluster.
@@ -103,11 +104,15 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
     .await?;
     let Started { reconciler, notes, jobs, probes } = vms.start(config, machine, tracker, stop)?;
     let me = record.id;
+    let bridge = config.network.bridge.clone();
+    let further =
+        crate::guests::further_addresses::Asker { me, bridge, consensus: consensus.clone(), gossip: gossip.clone() };
     let upkeep: [BoxFuture<'static, ()>; _] = [
         Box::pin(pass_accel_on(changing, accel, jobs.clone())),
         Box::pin(jobs.watch_replaced(me, periodic.clone())),
         Box::pin(own_record::report_libvirt(workload.hypervisor().health(), gossip.clone(), periodic.clone())),
         Box::pin(lan::publish(me, consensus.clone(), workload.hypervisor(), gossip.clone(), periodic.clone())),
+        Box::pin(further.run(periodic.clone())),
         Box::pin(own_record::report_abilities(me, consensus.clone(), facts.clone(), periodic.clone())),
     ];
     upkeep.into_iter().for_each(|work| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work))));
@@ -133,6 +138,7 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
         reconciler: reconciler.clone(),
         notes,
         member_state: member.confirmed,
+        observed,
         periodic,
     };
     let cache = guest_services::start(dependencies, tracker, stop)?;

@@ -100,9 +100,11 @@ pub(super) fn predates_seed(smbios: &Smbios, vm: &Vm) -> bool {
 /// The network cards of a VM on its host's bridges, in order.
 pub fn cards(vm: &Vm) -> Vec<Card> {
     let cards = (0..).zip(vm.spec.hardware.cards());
-    let rate = net_rate(vm);
+    let (rate, any_mac) = (net_rate(vm), vm.spec.hardware.any_mac);
     let mac = |number| vm.spec.hardware.card_mac(vm.mac, number);
-    cards.map(|(number, (bridge, vlans))| Card { mac: mac(number), bridge: bridge.clone(), vlans, rate }).collect()
+    cards
+        .map(|(number, (bridge, vlans))| Card { mac: mac(number), bridge: bridge.clone(), vlans, rate, any_mac })
+        .collect()
 }
 
 pub(super) fn net_rate(vm: &Vm) -> u64 {
@@ -132,6 +134,8 @@ pub(super) fn fixed(vm: &Vm, devices: &BTreeMap<DeviceName, DeviceSource>) -> BT
             ("cpu_features", of.cpu_features.to_string()),
             ("multiqueue", of.multiqueue.to_string()),
             ("generation_id", of.generation_id.to_string()),
+            ("virtio_mem", of.virtio_mem.to_string()),
+            ("any_mac", of.any_mac.to_string()),
             ("video_memory", of.video_memory.to_string()),
             ("drivers_cd", of.drivers_cd.iter().map(|cd| format!("{}@{}", cd.template, cd.version.short())).collect()),
         ]
@@ -162,6 +166,8 @@ impl DomainDefaults {
                 generation_id: vm.generation_id(),
                 queues: if hardware.multiqueue && current > 1 { current.min(QUEUES_MAX) } else { 0 },
                 io_uring: Default::default(),
+                virtio_mem: hardware.virtio_mem,
+                further_addresses: vm.further_addresses(),
                 video_memory: hardware.video_memory,
                 disk_limit: disk_limit(vm),
                 net_rate: net_rate(vm),

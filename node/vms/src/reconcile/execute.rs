@@ -324,6 +324,7 @@ impl Executor {
             Adjust::DetachCard(mac) => Adjustment::DetachCard(mac),
             Adjust::DiskLimit(limit) => Adjustment::DiskLimit(limit),
             Adjust::NetRate(rate) => Adjustment::NetRate(rate),
+            Adjust::Addresses => Adjustment::Addresses(vm.further_addresses()),
             Adjust::AttachUsb(plug) => Adjustment::AttachUsb(plug),
             Adjust::DetachUsb(plug) => Adjustment::DetachUsb(plug),
         }))

@@ -50,6 +50,11 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
         document.multiqueue = other(hardware.multiqueue, &true);
         document.generation_id = other(hardware.generation_id, &true);
     }
+    if feature_level >= level::FIFTH {
+        // Only some new VMs get it by default.
+        let is_usual = hardware.os.is_other() && vm.datasource != waifud_model::cloud_init::Datasource::Ec2;
+        document.virtio_mem = other(hardware.virtio_mem, &is_usual);
+    }
     // Otherwise a new VM would get what Windows needs.
     let is_for_windows = |known: &Template| {
         known.name == vm.template.name

@@ -133,6 +133,8 @@ pub struct StatedDefaults {
     pub multiqueue: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation_id: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtio_mem: Option<bool>,
     /// The opposite for two fields that [`VmCreate`] always has: whether the request leaves `cpus` to the cluster.
     #[serde(skip)]
     pub leaves_cpus: bool,
@@ -149,16 +151,27 @@ impl StatedDefaults {
             os: self.os.filter(GuestOs::is_other),
             multiqueue: self.multiqueue.filter(|is_on| !is_on),
             generation_id: self.generation_id.filter(|is_on| !is_on),
+            virtio_mem: self.virtio_mem.filter(|is_on| !is_on),
             ..self
         }
     }
 
     pub fn in_document(document: &crate::document::VmDocument) -> Self {
-        let &crate::document::VmDocument { machine, os, multiqueue, generation_id, cpus, memory, memory_max, .. } =
-            document;
+        let &crate::document::VmDocument {
+            machine,
+            os,
+            multiqueue,
+            generation_id,
+            virtio_mem,
+            cpus,
+            memory,
+            memory_max,
+            ..
+        } = document;
         // A maximum of `null` is sent as the memory.
         let leaves_memory = memory.is_none() && memory_max != Some(None);
-        Self { machine, os, multiqueue, generation_id, leaves_cpus: cpus.is_none(), leaves_memory }.without_others()
+        Self { machine, os, multiqueue, generation_id, virtio_mem, leaves_cpus: cpus.is_none(), leaves_memory }
+            .without_others()
     }
 }
 
@@ -292,6 +305,6 @@ mod tests {
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `max_loss`, `outside`, `also_reaches`, `backup_without`, `passive`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `cluster_card`, `cpu_features`, `multiqueue`, `generation_id`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `forwards`, `expires`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `max_loss`, `outside`, `also_reaches`, `backup_without`, `passive`, `further_addresses`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `cluster_card`, `cpu_features`, `multiqueue`, `generation_id`, `virtio_mem`, `any_mac`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `forwards`, `expires`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

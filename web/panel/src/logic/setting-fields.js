@@ -104,6 +104,9 @@ export const GROUPS = {
     disk_bus: ["virtio is the fastest. The others are for systems without its driver."],
     card_model: ["virtio is the fastest. The others are for systems without its driver."],
     multiqueue: ["For its virtio cards and disks."],
+    virtio_mem: ["Without it, a guest that can grow may hold more of the host's memory than its size."],
+    any_mac: ["For CARP, macvlan and VMs inside it."],
+    further_addresses: ["Of the cluster's network, separated by commas. VMs can share one, as keepalived does."],
     video_memory: ["A 4K screen needs 32M.", () => oneOf(["", "32M", "64M", "128M", "256M"], { "": "16M" })],
     cluster_card: ["Without it, no forward reaches the VM, and its name does not resolve."],
     vlans: [

@@ -8,6 +8,8 @@ const NAMES = {
   cpu_features: "CPU features",
   multiqueue: "a queue for each CPU",
   generation_id: "generation ID",
+  virtio_mem: "growth by virtio-mem",
+  any_mac: "any MAC address on bridges",
   disk: "root disk",
   machine: "machine type",
   macs: "MAC addresses on bridges",

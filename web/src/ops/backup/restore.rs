@@ -120,6 +120,11 @@ pub(crate) async fn plan(
     }
     let outside = present.as_ref().map(|present| present.outside).unwrap_or_default();
     spec.outside = spec.outside.max(outside);
+    // These are rights, which may have been withdrawn since the backup.
+    if let Some(present) = &present {
+        spec.further_addresses = present.further_addresses.iter().copied().filter(|_| spec.outside.is_all()).collect();
+        spec.hardware.any_mac = present.hardware.any_mac;
+    }
     if !spec.outside.is_all() && !std::mem::take(&mut spec.hardware.bridges).is_empty() {
         (spec.hardware.macs, spec.hardware.vlans) = Default::default();
         notes.push(format!("it has no card in the LAN, because the present VM has --outside {outside}"));
@@ -168,6 +173,7 @@ pub(crate) async fn plan(
         spec.protected = false;
         spec.hardware.imported = None;
         spec.hardware.macs = CardMacs::default();
+        (spec.further_addresses, spec.hardware.any_mac) = Default::default();
         if !std::mem::take(&mut spec.hardware.devices).is_empty() {
             notes.push("it has none of the original's devices".to_owned());
         }

@@ -3,7 +3,7 @@
 use super::{World, advertised};
 use crate::{app::App, problem::Failure, request::vm_ref::VmRef, view::find_vm};
 use std::{fmt, net::Ipv4Addr};
-use waifud_control::error::ControlError;
+use waifud_control::{error::ControlError, further_addresses::holders};
 use waifud_model::{name::VmName, network, node::Node, vm::Vm};
 
 pub(super) enum End {
@@ -58,7 +58,8 @@ impl World {
             return Ok(End::Node(node.clone().into(), Some(ip)));
         }
         let is_for_vms = |all: &super::ClusterInfo| network::unusable(all.cidr, all.subnet_prefix, ip).is_none();
-        match self.seen.vms.iter().find(|vm| vm.ip == ip) {
+        let further = || holders(&self.seen.vms, &self.observed).remove(&ip);
+        match self.seen.vms.iter().find(|vm| vm.ip == ip).or_else(further) {
             Some(vm) => Ok(End::Vm(Box::new(vm.clone()))),
             None if self.cluster.as_ref().is_some_and(is_for_vms) => {
                 Err(format!("{ip} is in the VMs' range, but you have no VM there"))

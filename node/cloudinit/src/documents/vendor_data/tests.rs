@@ -25,7 +25,10 @@ fn default_has_report_and_three_scripts() {
     let text = rendered(&sample());
     let parts = parts(&text);
     let names: Vec<_> = parts.iter().map(|(head, _)| head.split('"').nth(1).unwrap()).collect();
-    assert_eq!(names, ["waifud-report", "waifud-search-domain", "waifud-guest-agent", "waifud-machine-id"]);
+    assert_eq!(
+        names,
+        ["waifud-report", "waifud-search-domain", "waifud-guest-agent", "waifud-machine-id", "waifud-new-memory"]
+    );
     assert!(parts[0].0.starts_with("Content-Type: text/cloud-config\n"));
     // The newline before a boundary belongs to the boundary.
     let report =
@@ -47,7 +50,7 @@ fn own_network_config_leaves_out_report_and_search_domain() {
     vm.cloud_init.network_config = data("version: 2\n");
     let text = rendered(&vm);
     let parts = parts(&text);
-    assert!(parts.len() == 2 && parts[0].0.contains("guest-agent") && parts[1].0.contains("machine-id"), "{text}");
+    assert!(parts.len() == 3 && parts[0].0.contains("guest-agent") && parts[1].0.contains("machine-id"), "{text}");
     vm.defaults.vendor_data = data("#!/bin/sh\n");
     assert_eq!(rendered(&vm), "#!/bin/sh\n", "the cluster's own vendor-data is unchanged");
 }

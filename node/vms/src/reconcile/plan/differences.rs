@@ -7,7 +7,7 @@ use super::{
 };
 use crate::reconcile::domain_spec;
 use std::{collections::BTreeSet, fmt, time::Duration};
-use waifud_hypervisor::{Live, LiveDisk};
+use waifud_hypervisor::{Live, LiveDisk, MEMORY_BLOCK};
 use waifud_model::{
     hardware::DiskBus,
     observed::Waiting,
@@ -113,7 +113,7 @@ fn has_idle_balloon(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent) -> b
             defined == Some(vm.generation) && !recent.adjusted.contains_key(&Adjust::Memory(vm.spec.memory))
         }
     };
-    was_requested && live.memory.current == live.memory.most
+    was_requested && live.memory.current == live.memory.most && live.extras.plugged.is_none()
 }
 
 /// All differences between the running guest and its record.
@@ -184,7 +184,11 @@ fn memory(vm: &Vm, live: &Live, found: &mut Found) {
     // A lower maximum than the guest has matters only if the record sets one explicitly.
     let room = vm.spec.memory_promised();
     let matters = room > now.most || vm.spec.hardware.memory_max.is_some();
-    if room != now.most && wanted <= now.most && matters {
+    let has_room = match live.extras.plugged {
+        Some(_) => (room..room + MEMORY_BLOCK).contains(&now.most),
+        None => room == now.most,
+    };
+    if !has_room && wanted <= now.most && matters {
         found.add(
             Waiting::Memory,
             "memory_max",
@@ -308,7 +312,7 @@ fn extras(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
     for field in has.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
         let default = match field.as_str() {
             "cluster_card" => "true",
-            "multiqueue" | "generation_id" => "false",
+            "multiqueue" | "generation_id" | "virtio_mem" | "any_mac" => "false",
             _ => "none",
         };
         let [now, wanted] = [has, &wanted].map(|of| of.get(field).map_or(default, String::as_str));
@@ -329,6 +333,11 @@ fn extras(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
             ByteSize::bytes(rate),
             Way::Now(Adjust::NetRate(rate)),
         );
+    }
+    let (has, wanted) = (&live.extras.further_addresses, vm.further_addresses());
+    if let Some(has) = has.as_ref().filter(|has| **has != wanted) {
+        let [has, wanted] = [has, &wanted].map(|all| or_none(&all.to_string()).to_owned());
+        found.add(Waiting::Network, "further_addresses", has, wanted, Way::Now(Adjust::Addresses));
     }
     for adjust in seen.devices.usb_changes(live) {
         found.add(Waiting::Hardware, "devices", "other USB devices", &vm.spec.hardware.devices, Way::Now(adjust));

@@ -88,6 +88,7 @@ pub enum Adjust {
     DetachCard(Mac),
     DiskLimit(DiskLimit),
     NetRate(u64),
+    Addresses,
     AttachUsb(UsbPlug),
     DetachUsb(UsbPlug),
 }
@@ -221,6 +222,7 @@ impl fmt::Display for Adjust {
             Self::MoveCard(_) => f.write_str("moving a network card of the running guest to another bridge"),
             Self::DetachCard(_) => f.write_str("detaching a network card from the running guest"),
             Self::DiskLimit(_) | Self::NetRate(_) => f.write_str("changing a limit of the running guest"),
+            Self::Addresses => f.write_str("changing the further addresses of the running guest"),
             Self::AttachUsb(_) => f.write_str("plugging a USB device into the running guest"),
             Self::DetachUsb(_) => f.write_str("taking a USB device from the running guest"),
         }
