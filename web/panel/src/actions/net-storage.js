@@ -29,8 +29,7 @@ const askToOpen = (all) =>
       { name: "labels", label: "For VMs with the labels", required: true, hint: "Such as app=media,env=prod." },
     ],
     submit: "Open it",
-    run: ({ storage, labels }) =>
-      send("POST", "/net/storage", { storage, open: true, labels: parseLabels(labels) }),
+    run: ({ storage, labels }) => send("POST", "/net/storage", { storage, open: true, labels: parseLabels(labels) }),
   });
 
 /** @param {Row} row */

@@ -51,7 +51,8 @@ function otherOption([name, value]) {
   if (name === "machine") throw new Error("only a file can set the machine type");
   const flag = FLAGS[name] ?? `--${name.replaceAll("_", "-")}`;
   if (typeof value !== "boolean") return [option(flag, String(value))];
-  if (/^(cluster_card|multiqueue|generation_id|virtio_mem|any_mac)$/.test(name)) return [option(flag, value ? "yes" : "no")];
+  if (/^(cluster_card|multiqueue|generation_id|virtio_mem|any_mac)$/.test(name))
+    return [option(flag, value ? "yes" : "no")];
   return value === (name !== "autostart") ? [flag] : [];
 }
 

@@ -1,6 +1,6 @@
 // The plain settings of a VM as fields: the group, the hint and the control of each.
 import { choiceText, labelOf, OUTSIDE } from "./settings.js";
-import { choices, listOf, macsOn, sizeIn, vlansOn, zonePicker } from "./splits.js";
+import { choices, listOf, macsOn, several, sizeIn, vlansOn, zonePicker } from "./splits.js";
 
 /**
  * What the pickers offer.
@@ -29,7 +29,10 @@ export const GROUPS = {
       "Rules of the firewall can still let it reach VMs. A VM with a card on a bridge cannot be limited.",
       () => oneOf(Object.keys(OUTSIDE), OUTSIDE),
     ],
-    also_reaches: ["Labels such as team=web. They count only for a VM that may reach only the internet."],
+    also_reaches: [
+      "These labels count only for a VM that may reach only the internet.",
+      () => ({ split: several("team=web") }),
+    ],
     passive: [
       "No forward leads to it and no rule admits it by its labels. They still close it. Copies begin like this.",
     ],
@@ -106,7 +109,10 @@ export const GROUPS = {
     multiqueue: ["For its virtio cards and disks."],
     virtio_mem: ["Without it, a guest that can grow may hold more of the host's memory than its size."],
     any_mac: ["For CARP, macvlan and VMs inside it."],
-    further_addresses: ["Of the cluster's network, separated by commas. VMs can share one, as keepalived does."],
+    further_addresses: [
+      "In the cluster's network. VMs can share one, as keepalived does.",
+      () => ({ split: several("10.77.1.200") }),
+    ],
     video_memory: ["A 4K screen needs 32M.", () => oneOf(["", "32M", "64M", "128M", "256M"], { "": "16M" })],
     cluster_card: ["Without it, no forward reaches the VM, and its name does not resolve."],
     vlans: [

@@ -36,6 +36,16 @@ export const listOf = (names, labels = {}) => ({
   join: (values) => [...new Set(values.filter(Boolean))].join(","),
 });
 
+/** Typed values, separated by commas, each in an input of its own. @param {string} placeholder @returns {Split} */
+export const several = (placeholder) => ({
+  ...listOf([]),
+  parts: (values) =>
+    Array.from({ length: values.length + Number(values.at(-1) !== "") }, (_, at) => ({
+      label: `number ${at + 1}`,
+      placeholder,
+    })),
+});
+
 /** For each card, its untagged VLAN and the tagged ones: `20+30-39,none`. @param {readonly string[]} bridges @returns {Split} */
 export const vlansOn = (bridges) => ({
   values: (text) =>

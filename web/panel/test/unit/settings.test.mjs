@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { settingFields, settingText } from "../../src/logic/setting-fields.js";
-import { CLOCK_TIME, listOf, macsOn, sizeIn, vlansOn } from "../../src/logic/splits.js";
+import { CLOCK_TIME, listOf, macsOn, several, sizeIn, vlansOn } from "../../src/logic/splits.js";
 
 const SETTINGS = JSON.parse(readFileSync(new URL("../vm-settings.json", import.meta.url)));
 
@@ -18,6 +18,7 @@ test("a text comes back from its inputs", () => {
   const cases = [
     [sizeIn("G"), ["", "512M", "1.5T", "1000001"]],
     [listOf(["disk", "cd"]), ["", "cd,disk", "gone"]],
+    [several(""), ["", "team=web,app=db"]],
     [vlansOn(["a", "b"]), ["", "none,20", "20+30-39+50,+7"]],
     [macsOn(["a", "b"]), ["", "auto,02:00:00:00:00:02"]],
     [CLOCK_TIME, ["", "03:00", "mon,wed 22:30"]],

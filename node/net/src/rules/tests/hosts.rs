@@ -38,7 +38,8 @@ async fn nodes_and_storage_are_closed_except_to_chosen_guests() {
 
     let [first, second, on_server] = [GUESTS[0], GUESTS[1], GUESTS[3]];
     let ip = |guest: &str| guest.parse::<Ipv4Addr>().unwrap();
-    assert!(connect(first, FURTHER, 22).is_some(), "before its address is closed");
+    // New links need a moment.
+    assert!((0..20).any(|_| connect(first, FURTHER, 22).is_some()), "before its address is closed");
     let _mounted = connect(first, NAS, 2049).unwrap();
     assert!(connect(second, NAS, 111).is_none());
     enter("n1");
