@@ -59,7 +59,6 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let failure = failure.of_new("this resource");
         let text = exit::render(&failure, false).trim_start_matches("error: ").trim_end().to_owned();
-        let text = text.replace("--unchecked (Waifu-Unchecked: true)", "unchecked = true in the provider's block");
         Self { exit: failure.exit(), code: failure.problem().map(|problem| problem.code), text }
     }
 }

@@ -33,7 +33,8 @@ impl Diagnostic {
 
     /// OpenTofu hides warnings whose summary it has shown, so the summary is the line that names the object.
     fn new(severity: i32, text: &str) -> Self {
-        let (summary, detail) = text.split_once('\n').unwrap_or((text, ""));
+        let text = text.replace("--unchecked (Waifu-Unchecked: true)", "unchecked = true in the provider's block");
+        let (summary, detail) = text.split_once('\n').unwrap_or((&text, ""));
         Self { severity, summary: summary.to_owned(), detail: detail.to_owned() }
     }
 }

@@ -8,6 +8,8 @@ import { chromium } from "playwright-core";
 export const SOON = 180_000;
 /** If this ever becomes markup, the page has an element `[data-injected]`. */
 export const MARKUP = `"'></td><img data-injected src=x onerror=alert(1)><b data-injected x-init="alert(2)">`;
+/** As the value of a label, which needs quotes because of its `KEY=`. */
+export const QUOTED_MARKUP = `"${MARKUP.replaceAll('"', '""')}"`;
 
 const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 

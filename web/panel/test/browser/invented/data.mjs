@@ -184,7 +184,7 @@ export function inventCluster(count = NAMES.length) {
       ends_at_sign_out: true,
       expires_at: ago(-600),
     },
-    "/cluster": { answered_by: "yuzu", quorum: true, feature_level: 4, advice: [silence] },
+    "/cluster": { answered_by: "yuzu", quorum: true, feature_level: 5, advice: [silence] },
     "/cluster/settings": { time_zone: "Europe/Berlin", overcommit: { running_only: false, disk: 1 } },
     "/schema/vm-settings": JSON.parse(readFileSync(new URL("../../vm-settings.json", import.meta.url))),
     "/vms": vms,

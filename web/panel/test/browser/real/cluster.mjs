@@ -9,6 +9,7 @@ import {
   link,
   MARKUP,
   newPage,
+  QUOTED_MARKUP,
   row,
   sees,
   submit,
@@ -30,7 +31,7 @@ export const clusterSteps = {
     await button(page, "Uncordon n3").click();
     await sees(page, "Alive");
     await button(page, "Edit labels…").click();
-    await submit(page, "Save", { Labels: `rack=${MARKUP}` });
+    await submit(page, "Save", { Labels: `rack=${QUOTED_MARKUP}` });
     await closed(page);
     await sees(page, MARKUP);
     await page.locator("summary", { hasText: "Checks that are fine" }).click();

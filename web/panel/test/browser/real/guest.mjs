@@ -10,6 +10,7 @@ import {
   link,
   MARKUP,
   menuItem,
+  QUOTED_MARKUP,
   row,
   sees,
   submit,
@@ -78,7 +79,7 @@ export const guestSteps = {
     await field(page, "Memory in GiB").fill("256M");
     await field(page, "Node").selectOption("n2");
     await field(page, "SSH keys").fill(KEY);
-    await field(page, "Labels").fill(`env=prod\nnote=${MARKUP}`);
+    await field(page, "Labels").fill(`env=prod\nnote=${QUOTED_MARKUP}`);
     await write(page, "#cloud-config\nruncmd: [\n");
     await button(page, "Create VM").click();
     await page.getByRole("alert").waitFor();
