@@ -211,7 +211,7 @@ crate::vm_settings! { (lists) {} }
 
 impl Setting {
     /// Whether two specifications differ in it. Always false for cloud-init data.
-    fn differs(&self, a: &VmSpec, b: &VmSpec) -> bool {
+    pub fn differs(&self, a: &VmSpec, b: &VmSpec) -> bool {
         match self.value {
             Value::One(read) => read(a) != read(b),
             Value::Named(read) => read(a) != read(b),

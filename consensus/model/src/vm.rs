@@ -214,6 +214,19 @@ impl VmSpec {
         self.hardware.memory_max.unwrap_or(self.memory).max(self.memory)
     }
 
+    /// Takes the rights, limits and upkeep of the VM whose place it gets. They may have changed since its own time.
+    pub fn keep_terms_of(&mut self, present: &Self) {
+        let (own, theirs) = (&mut self.hardware, &present.hardware);
+        (own.disk_rate, own.disk_iops, own.net_rate) = (theirs.disk_rate, theirs.disk_iops, theirs.net_rate);
+        own.any_mac = theirs.any_mac;
+        self.further_addresses = present.further_addresses.iter().copied().filter(|_| self.outside.is_all()).collect();
+        (self.autostart, self.restart) = (present.autostart, present.restart);
+        self.description.clone_from(&present.description);
+        if !present.outside.is_all() {
+            self.also_reaches.clone_from(&present.also_reaches);
+        }
+    }
+
     /// The same with the memory that its QEMU needs.
     pub fn memory_taken(&self) -> ByteSize {
         self.memory_promised() + crate::placement::QEMU_MEMORY

@@ -8,6 +8,7 @@ use expect_test::expect_file;
 use waifud_model::{
     change::VmChange,
     command::Command,
+    forward::{Forward, ForwardCommand},
     ids::{SnapshotId, TaskId},
     lease::LeaseCommand,
     level,
@@ -166,7 +167,7 @@ fn commands_of_level_5_keep_their_bytes() {
 }
 
 #[test]
-fn events_of_leases_do_not_hide_a_removed_disk() {
+fn events_of_leases_and_forwards_do_not_hide_a_removed_disk() {
     let mut bench = with_vm();
     let set_disk = |size| {
         let change = VmChange { disks: [("data".parse().unwrap(), size)].into(), ..VmChange::default() };
@@ -176,6 +177,8 @@ fn events_of_leases_do_not_hide_a_removed_disk() {
     let disk = record(&bench).spec.hardware.disks.remove(0);
     let end = LeaseCommand::End { vm: vm_id(0), number: 0, why: "it has no replica".to_owned() };
     assert!(by(&mut bench, 0, Command::Migration(MigrationCommand::Lease(end))));
+    let forward = Forward::to_vm(vm_id(0), "8080:80".parse().unwrap());
+    bench.done(Command::Forward(ForwardCommand::Add { forward, replace: false }));
     bench.done(set_disk(None));
     assert!(bench.view().was_disk_removed(vm_id(0), &disk.name, disk.born).unwrap());
 }

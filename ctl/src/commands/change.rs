@@ -286,7 +286,7 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
                 format!("Remove disk {disk} of {name}? Its file or device is yours, and stays.")
             }
             _ => {
-                format!("Remove disk {disk} of {name}? Its node keeps it for a while: waifuctl disk list --unclaimed.")
+                format!("Remove disk {disk} of {name}? For a while, an administrator can attach it again.")
             }
         };
         confirm::agree(context, &question).await?;

@@ -1,7 +1,7 @@
 //! `net forward`: opens ports of the hosts, or floating addresses, for VMs.
 
 use crate::{
-    complete,
+    complete, confirm,
     context::Context,
     exit::{self, Failure},
     output::Select,
@@ -114,6 +114,21 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
     }
 }
 
+/// Asks before a forward takes the place of one that admits fewer networks.
+async fn agree_to_widen(context: &Context, requests: &[ForwardCreate]) -> Result<(), Failure> {
+    for old in context.value(context.client.forwards(None).await?).iter().filter(|old| !old.from.is_empty()) {
+        let is_new = |network: &Ipv4Net| !old.from.iter().any(|known| known.contains(network));
+        if requests
+            .iter()
+            .any(|new| new.opening() == old.opening && (new.from.is_empty() || new.from.iter().any(is_new)))
+        {
+            let from = Vec::from_iter(old.from.iter().map(ToString::to_string)).join(", ");
+            confirm::agree(context, &format!("The forward {} admits only {from}. Admit more?", old.opening)).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn add(context: &Context, Add { which, from, replace }: Add) -> Result<(), Failure> {
     context.out.check::<Forward>()?;
     let Which { target: to, ports, at, cluster, dry_run, .. } = which;
@@ -126,6 +141,9 @@ async fn add(context: &Context, Add { which, from, replace }: Add) -> Result<(),
     }
     let all_ports = if ports.is_empty() { vec![None] } else { ports.into_iter().map(Some).collect() };
     let requests: Vec<_> = all_ports.into_iter().map(|ports| ForwardCreate { ports, ..request.clone() }).collect();
+    if replace && !dry_run {
+        agree_to_widen(context, &requests).await?;
+    }
     let send = async |request, dry_run| {
         let key = IdempotencyKey::random();
         let added = context.client.add_forward(request, ForwardCreateQuery { replace, dry_run }, &key);

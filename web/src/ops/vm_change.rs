@@ -129,7 +129,7 @@ async fn fresh_image(
     let own = template.is_none().then(|| vm.spec.image.clone());
     let (selector, scope) = (template.unwrap_or_else(|| vm.spec.image.template.clone().into()), scope.clone());
     let found = look_up(app, move |view| {
-        // A VM that an administrator has created from a hidden version starts anew from that one.
+        // A VM that an administrator has created from a hidden version starts again from that one.
         let own = own.as_ref().map(|own| view.template_version(&own.template, own.version)).transpose()?.flatten();
         match own.filter(|own| !own.is_visible_to(&scope)) {
             Some(hidden) => Ok(Ok(hidden)),

@@ -117,7 +117,7 @@ impl World {
         let to_vm = |vm: &Vm| -> Option<NetCheck> {
             let check = match from {
                 _ if client.is_some_and(|client| !forward.admits(client)) => no("its --from is for other networks"),
-                // Its own node translates the address, whoever holds it.
+                // Its own node translates the address, even if another host holds it.
                 End::Vm(_) => self.direct(from, &End::Vm(vm.clone().into()), knock)?,
                 _ if matches!(to, End::Address(at) if !self.is_held(*at)) => no("no live host can hold that address"),
                 _ => self.is_off(vm).map_or_else(|| yes("forwards from outside always pass"), no),

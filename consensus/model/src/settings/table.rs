@@ -83,8 +83,8 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::outside",
                     omitted: "waifud_model::firewall::Outside::is_all", since: $crate::level::FOURTH,
                 }
-                /// Labels such as `team=web`. With `outside: internet`, it still reaches the VMs that have all of them, as far as
-                /// their rules allow.
+                /// Labels such as `team=web`. With `outside: internet`, it still reaches the VMs that have all of them, if
+                /// their rules allow that.
                 also_reaches {
                     type: $crate::labels::RequiredLabels, json: String,
                     default: Default::default(), takes: AtOnce, scoped: Limited,

@@ -111,6 +111,8 @@ pub struct Replacement {
     pub identity: Identity,
     pub macs: CardMacs,
     pub devices: Names<DeviceName>,
+    /// The [order](crate::backup::Backup::order) of its last backup. Later ones of its guest are those of the restored VM.
+    pub last_backup: u64,
 }
 
 impl Vm {

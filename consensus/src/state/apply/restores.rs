@@ -56,6 +56,7 @@ pub(super) fn undo(work: &mut Work<'_>, undo: UndoRestore) -> Result<Reply, Stop
     let Undone { restored, replaced } = may_undo(work.view, undo)?;
     let inherited = forwards::take(work, undo.restored)?;
     vms::hand_over_schedules(work, &restored.before, Some(undo.replaced))?;
+    return_backups(work, &restored, &replaced)?;
     // Names and addresses are unique after each statement, so one of the two must step aside first.
     let parked =
         Vm { name: undo.replaced.into(), ip: Ipv4Addr::UNSPECIFIED, mac: Mac([0; 6]), ..replaced.before.clone() };
@@ -63,6 +64,21 @@ pub(super) fn undo(work: &mut Work<'_>, undo: UndoRestore) -> Result<Reply, Stop
     change_place(work, restored, Changes::none().set("undone_for", undo.replaced))?;
     let reply = change_place(work, replaced, Changes::none().set("back_for", undo.restored))?;
     forwards::give(work, &inherited, undo.replaced).map(|()| reply)
+}
+
+/// Lets the backups that each of the two has made since the restore stay with it, although their guests change places.
+fn return_backups(work: &Work<'_>, restored: &Edit, replaced: &Edit) -> Result<(), Stop> {
+    let last = replaced.before.replacement().map_or(0, |lost| lost.last_backup);
+    let mut moved = Vec::new();
+    for (Edit { before, after }, since) in [(restored, last), (replaced, 0)] {
+        let own = work.view.backups_of(Some(before.guest_id()))?.into_iter().filter(|backup| backup.order > since);
+        moved.extend(own.map(|backup| (backup, after.guest_id())));
+    }
+    for (mut backup, guest) in moved {
+        backup.of.iter_mut().for_each(|of| of.guest = guest);
+        rows::backup::put(work.db, &backup)?;
+    }
+    Ok(())
 }
 
 fn change_place(work: &mut Work<'_>, mut edit: Edit, why: Changes) -> Result<Reply, Stop> {

@@ -24,7 +24,7 @@ const BEGINNINGS: [&str; 3] = ["create_vm", "import_vm", "adopt_vm"];
 const HAD_DISKS: [&str; 3] = ["create_backup", "restore_backup", "adopt_vm"];
 
 /// The fields in events of a VM that are not part of its record.
-const BESIDE_THE_RECORD: [&str; 18] = [
+const BESIDE_THE_RECORD: [&str; 19] = [
     "snapshot",
     "schedule",
     "retention",
@@ -43,6 +43,7 @@ const BESIDE_THE_RECORD: [&str; 18] = [
     "next_replica",
     "lease",
     "unprotected",
+    "forward",
 ];
 
 /// The events of a VM since it was created.

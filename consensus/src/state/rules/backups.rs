@@ -110,7 +110,7 @@ pub(in crate::state) fn may_restore(
     let mut after = Vm { name: replaces.name.clone(), desired: Desired::Stopped, grace: Some(0), ..before.clone() };
     let is_fifth = view.level()? >= level::FIFTH;
     if is_fifth {
-        restores::set_aside(&mut after, create.id);
+        restores::set_aside(view, &mut after, create.id)?;
     } else {
         after.spec.labels = Labels::default();
     }

@@ -19,14 +19,17 @@ use waifud_model::{
 };
 
 /// Makes a VM passive, and notes what it is about to lose to the restored one.
-pub(super) fn set_aside(vm: &mut Vm, by: VmId) {
+pub(super) fn set_aside(view: View<'_>, vm: &mut Vm, by: VmId) -> Result<(), RuleError> {
+    let last_backup = view.backups_of(Some(vm.guest_id()))?.iter().map(|backup| backup.order).max().unwrap_or(0);
     let identity = Identity { id: vm.guest_id(), mac: vm.mac };
     let (macs, devices) = (vm.spec.hardware.macs.clone(), vm.spec.hardware.devices.clone());
-    vm.history.replacement = Some(Box::new(Replacement { by, identity, macs, devices }));
+    vm.history.replacement = Some(Box::new(Replacement { by, identity, macs, devices, last_backup }));
     vm.spec.passive = true;
+    vm.spec.further_addresses = Default::default();
+    Ok(())
 }
 
-/// Gives a restored VM its replica, and the failover of the replaced one, as far as its node allows.
+/// Gives a restored VM its replica, and the failover of the replaced one, if its node allows that.
 ///
 /// It refuses nothing, because the disks are written already, and the VM may be all that is left after the loss of a node.
 pub(super) fn inherit_protection(
@@ -100,6 +103,9 @@ pub(in crate::state) fn may_undo(view: View<'_>, undo: UndoRestore) -> Result<Un
     back.spec.labels = restored.spec.labels.clone();
     back.spec.spread = std::mem::take(&mut aside.spec.spread);
     back.spec.outside = back.spec.outside.max(restored.spec.outside);
+    back.spec.keep_terms_of(&restored.spec);
+    aside.spec.further_addresses = Default::default();
+    back.expiry = aside.expiry.take().filter(|_| !back.spec.protected);
     exchange_identities(&mut aside, &mut back, lost.identity);
     take_hardware_back(view, &mut aside, &mut back, lost)?;
     start_order::has_no_cycle(view, &back.name, &back.spec)?;

@@ -50,6 +50,7 @@ async fn only_the_original_acts_and_it_stays_protected() -> Result<()> {
     ] {
         ctl(&cluster, line)?;
     }
+    refused(&cluster, "net forward add app=db 8080:80 --from 192.0.0.0/8 --replace", "admits only 192.0.2.0/24")?;
     let was = replicated(&cluster).await?;
     assert_eq!(vm(&cluster, "check").await?.labels, was.labels, "a right that was withdrawn stays so");
     for (name, is_active) in [("db", true), ("check", false), ("twin", false), ("second", true)] {
@@ -68,8 +69,20 @@ async fn only_the_original_acts_and_it_stays_protected() -> Result<()> {
     let plan = ctl(&cluster, &format!("apply -f {} --prune -l app=db --yes", targets.text("db.yaml")))?;
     assert!(!plan.contains("db-old"), "{plan}");
 
+    for line in ["backup create db", "backup create db-old", "set db --net-rate 1M", "set db-old --expires 1d"] {
+        ctl(&cluster, line)?;
+    }
+    let listed = |name: &str| ctl(&cluster, &format!("backup list {name} -o name"));
+    let (of_restored, of_old) = (listed("db")?, listed("db-old")?);
     ctl(&cluster, "backup restore --undo db --yes")?;
     let back = replicated(&cluster).await?;
+    assert!(back.expires_at.is_none() && back.hardware.net_rate.get().is_some());
+    let (now_its, now_aside) = (listed("db")?, listed("db-old")?);
+    assert!(
+        now_its.contains(of_old.trim())
+            && of_restored.contains(now_aside.trim())
+            && !now_its.contains(now_aside.trim())
+    );
     assert_eq!((back.id, back.ip, &back.instance_id, back.failover), (was.id, was.ip, &was.instance_id, was.failover));
     assert_eq!([acts(&cluster, "db").await?, acts(&cluster, "db-old").await?], [[true; 2], [false; 2]]);
     ctl(&cluster, "delete db-old --now --yes")?;

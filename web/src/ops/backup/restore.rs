@@ -104,11 +104,17 @@ pub(crate) async fn plan(
     }
     // A missing quorum is better reported before the restore than after it.
     app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
-    let (was, arch) = app.backups.describe(&backup).await?;
+    let (mut was, arch) = app.backups.describe(&backup).await?;
+    // After a restore was undone, the list knows better than the target whose backup it is.
+    let refiled = backup.guest().filter(|guest| *guest != was.guest_id());
+    was.history.identity = refiled.map(|id| Identity { id, mac: was.mac }).or(was.history.identity);
     let (original, to) = (was.clone(), query.to.clone());
     let Surroundings { name, holder, present, has_cd, version } =
         app.consensus.read(move |view| Surroundings::read(view, &original, to)).await?;
     let holder = holder.filter(|_| query.over);
+    if let Some((old, _)) = holder.as_ref().filter(|_| refiled.is_some()) {
+        (was.ip, was.mac) = (old.ip, old.mac);
+    }
     let mut notes = Vec::from_iter(
         backup.foreign.then(|| format!("another cluster made this backup, on its node {}", backup.node)),
     );
@@ -120,11 +126,7 @@ pub(crate) async fn plan(
     }
     let outside = present.as_ref().map(|present| present.outside).unwrap_or_default();
     spec.outside = spec.outside.max(outside);
-    // These are rights, which may have been withdrawn since the backup.
-    if let Some(present) = &present {
-        spec.further_addresses = present.further_addresses.iter().copied().filter(|_| spec.outside.is_all()).collect();
-        spec.hardware.any_mac = present.hardware.any_mac;
-    }
+    present.iter().for_each(|present| spec.keep_terms_of(present));
     if !spec.outside.is_all() && !std::mem::take(&mut spec.hardware.bridges).is_empty() {
         (spec.hardware.macs, spec.hardware.vlans) = Default::default();
         notes.push(format!("it has no card in the LAN, because the present VM has --outside {outside}"));
@@ -161,6 +163,11 @@ pub(crate) async fn plan(
         (spec.node_labels, spec.spread) = (old.spec.node_labels.clone(), old.spec.spread.clone());
         spec.protected = old.spec.protected;
         spec.start_after = old.spec.start_after.clone();
+        let earlier = ["cpus", "memory", "disk", "disks", "bridges", "devices", "firmware"].into_iter();
+        let earlier = earlier.filter(|name| settings::find(name).is_some_and(|one| one.differs(&spec, &old.spec)));
+        let earlier = Vec::from_iter(earlier).join(", ");
+        notes
+            .extend((!earlier.is_empty()).then(|| format!("these settings go back to those of the backup: {earlier}")));
         wishes.starts = !query.stopped && old.desired != Desired::Stopped;
         wishes.preferred = Some(owner_name(app, old).await?);
     }

@@ -61,6 +61,9 @@ pub(crate) async fn run(
     if restored.moves.replica.is_some() && back.moves.replica.is_none() {
         notes.push(format!("{name} then has no replica until: waifuctl replicate {name}"));
     }
+    if !restored.spec.failover.is_manual() && back.spec.failover.is_manual() {
+        notes.push(format!("{name} then has no automatic failover until: waifuctl set {name} --failover automatic"));
+    }
     let done = if dry_run {
         Done::unchanged(&app.consensus, back)
     } else {
