@@ -6,9 +6,12 @@ pub use waifud_common::clock::Timestamp;
 
 const UNITS: [(&str, u32); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
 
-/// The grammar of all spans of time: `90s`, `1h 30m`, `1.5h`, `2 weeks`, `6mo`. `12:00:00` could be a time of day, so it is refused.
+/// The grammar of all spans of time: `90s`, `1h 30m`, `1.5h`, `2 weeks`, `6mo`. `12:00:00` could be a time of day, and
+/// `1,000h` one hour, so these are refused.
 pub(crate) fn units_in(text: &str) -> Option<Span> {
-    text.trim().parse().ok().filter(|span: &Span| !span.is_negative() && !text.contains(':'))
+    let is_unclear =
+        text.contains(':') || text.as_bytes().windows(2).any(|pair| pair[0].is_ascii_digit() && pair[1] == b',');
+    text.trim().parse().ok().filter(|span: &Span| !span.is_negative() && !is_unclear)
 }
 
 /// Reads a span of time. A day has 24 hours, a month 30 days, and a year 365.
@@ -44,7 +47,7 @@ mod tests {
         for (text, shown) in [("36 hours", "36h"), (" 2 days", "2d"), ("1week", "1w"), ("6 months", "6mo")] {
             assert_eq!(text.parse::<Interval>().unwrap().to_string(), shown);
         }
-        for text in ["", "90", "6M", "-1h", "1h ago", "12:00:00", "1h 1ms", "999y"] {
+        for text in ["", "90", "6M", "-1h", "1h ago", "12:00:00", "1,000h", "1h 1ms", "999y"] {
             assert!(text.parse::<Life>().is_err() && text.parse::<Interval>().is_err(), "{text}");
         }
     }

@@ -33,7 +33,7 @@ export const clusterSteps = {
     await button(page, "Edit labels…").click();
     await submit(page, "Save", { Labels: `rack=${QUOTED_MARKUP}` });
     await closed(page);
-    await sees(page, MARKUP);
+    await sees(page, QUOTED_MARKUP);
     await page.locator("summary", { hasText: "Checks that are fine" }).click();
     await row(page, "libvirt").waitFor();
     await inspect(page);
