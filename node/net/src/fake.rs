@@ -43,7 +43,9 @@ pub struct FakeLeases {
 
 impl FakeLeases {
     pub fn lets_pass(&self, card: Mac) -> bool {
-        self.given.get(&card).is_none_or(|ticket| self.running.get(ticket).is_some_and(|end| self.now < *end))
+        let runs = |ticket| self.running.get(ticket).is_some_and(|end| self.now < *end);
+        // The table has no rules before a ticket has started.
+        self.running.is_empty() || self.given.get(&card).is_none_or(runs)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     support::three,
 };
 use anyhow::{Context as _, Result};
-use waifud_api::vm::Vm;
+use waifud_api::{backup::BackupsQuery, vm::Vm};
 use waifud_tests::{
     cluster::{Cluster, wait},
     lab::BackupTargets,
@@ -22,6 +22,13 @@ async fn acts(cluster: &Cluster, name: &str) -> Result<[bool; 2]> {
     let forwards = cluster.client(1).forwards(Some(&name.parse()?)).await?.value;
     let is_admitted = attempt(cluster, &format!("net check {name} other 80"))?.1.contains("by the rule");
     Ok([!forwards.is_empty(), is_admitted])
+}
+
+/// The ids of its backups, the oldest first.
+async fn backups(cluster: &Cluster, name: &str) -> Result<Vec<String>> {
+    let mut all = cluster.client(1).backups(&BackupsQuery { vm: Some(name.parse()?) }).await?.value;
+    all.sort_by_key(|backup| backup.created_at);
+    Ok(all.iter().map(|backup| backup.id.to_string()).collect())
 }
 
 async fn replicated(cluster: &Cluster) -> Result<Vm> {
@@ -72,17 +79,12 @@ async fn only_the_original_acts_and_it_stays_protected() -> Result<()> {
     for line in ["backup create db", "backup create db-old", "set db --net-rate 1M", "set db-old --expires 1d"] {
         ctl(&cluster, line)?;
     }
-    let listed = |name: &str| ctl(&cluster, &format!("backup list {name} -o name"));
-    let (of_restored, of_old) = (listed("db")?, listed("db-old")?);
+    let (mut of_db, mut of_old) = (backups(&cluster, "db").await?, backups(&cluster, "db-old").await?);
+    std::mem::swap(of_db.last_mut().context("no backup")?, &mut of_old[0]);
     ctl(&cluster, "backup restore --undo db --yes")?;
     let back = replicated(&cluster).await?;
     assert!(back.expires_at.is_none() && back.hardware.net_rate.get().is_some());
-    let (now_its, now_aside) = (listed("db")?, listed("db-old")?);
-    assert!(
-        now_its.contains(of_old.trim())
-            && of_restored.contains(now_aside.trim())
-            && !now_its.contains(now_aside.trim())
-    );
+    assert_eq!((backups(&cluster, "db").await?, backups(&cluster, "db-old").await?), (of_db, of_old));
     assert_eq!((back.id, back.ip, &back.instance_id, back.failover), (was.id, was.ip, &was.instance_id, was.failover));
     assert_eq!([acts(&cluster, "db").await?, acts(&cluster, "db-old").await?], [[true; 2], [false; 2]]);
     ctl(&cluster, "delete db-old --now --yes")?;

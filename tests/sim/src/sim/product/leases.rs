@@ -240,6 +240,13 @@ impl Run<'_> {
 
     fn reload(&mut self, [owner, ..]: Roles) -> Result<()> {
         *lock(&self.cluster().hosts[owner].network.leases) = Default::default();
+        // A renewal that was under way gives the card a ticket that is gone. Its frames are dropped during the next renewal.
+        self.is_ordinary = false;
+        if self.watch(Duration::from_secs(3), |run| run.on_the_network().is_empty())? {
+            let is_back = self.watch(Duration::from_millis(200), |run| !run.on_the_network().is_empty())?;
+            ensure!(is_back, "the guest stays cut off");
+        }
+        self.is_ordinary = true;
         self.pass(3000..4000)
     }
 
