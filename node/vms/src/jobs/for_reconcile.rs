@@ -80,7 +80,10 @@ impl DiskJobs for Migrator {
             jobs.due.send_replace(());
         }
         match (vm, &state.moving) {
-            (None, _) => jobs.tasks.cancel(|task| task.object == Object::Vm(id)),
+            // A move follows the record by itself, and its task outlasts the VM's time here.
+            (None, _) => {
+                jobs.tasks.cancel(|task| task.object == Object::Vm(id) && task.kind != waifud_tasks::Kind::Migration)
+            }
             (Some(vm), Some((which, to))) if NewDisk::of(vm, which).pool != *to => state.interrupt.cancel(),
             _ => {}
         }
