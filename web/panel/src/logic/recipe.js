@@ -45,10 +45,17 @@ const FLAGS = {
   devices: "--device",
 };
 
+/** `waifuctl create` has no option for these. @type {Record<string, string>} */
+const WITHOUT_OPTION = {
+  machine: "the machine type",
+  passive: "that it is passive",
+  max_loss: "the most that a failover may lose",
+};
+
 /** @param {[string, unknown]} field */
 function otherOption([name, value]) {
   if (value === undefined || WRITTEN.test(name)) return [];
-  if (name === "machine") throw new Error("only a file can set the machine type");
+  if (name in WITHOUT_OPTION) throw new Error(`only a file can set ${WITHOUT_OPTION[name]}`);
   const flag = FLAGS[name] ?? `--${name.replaceAll("_", "-")}`;
   if (typeof value !== "boolean") return [option(flag, String(value))];
   if (/^(cluster_card|multiqueue|generation_id|virtio_mem|any_mac)$/.test(name))

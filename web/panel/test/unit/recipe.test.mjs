@@ -144,3 +144,10 @@ test("only the hash of a password joins the user's cloud-config", async () => {
 test("a private key never becomes part of a request", () => {
   assert.throws(() => requestOf({ ...emptyDraft(), keys: "-----BEGIN OPENSSH PRIVATE KEY-----" }, 0), /private key/);
 });
+
+test("a command has no option that waifuctl create lacks", () => {
+  for (const setting of [{ machine: "pc-q35-7.2" }, { passive: true }, { max_loss: "5m" }]) {
+    assert.throws(() => asCommand({ ...VM, ...setting }), /only a file can set/);
+    assert.deepEqual(parse(asFile({ ...VM, ...setting })), { ...parse(asFile(VM)), ...setting });
+  }
+});
