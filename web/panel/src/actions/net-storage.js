@@ -17,13 +17,13 @@ const HTML = `<section class="part" :hidden="!isUsed()">
 /** @typedef {Api.StorageException & {storage: string}} Row */
 
 /** @param {Row} row */
-const clientOf = ({ labels, vm, vms }) => (labels ? labelsText(labels, ",") : (vms[0] ?? vm ?? ""));
+const clientOf = ({ labels, vm, vms }) => (labels ? labelsText(labels, ", ") : (vms[0] ?? vm ?? ""));
 
 /** @param {Api.NetStorage[]} all */
 const askToOpen = (all) =>
   ask({
     title: "Open a server for VMs",
-    text: "The server takes these VMs for their host, so they can use all that it offers to the hosts.",
+    text: "The server cannot tell these VMs from their hosts, so they can use everything that the hosts can use there.",
     fields: [
       { name: "storage", kind: "select", label: "Server", options: optionsOf(all.map(({ storage }) => storage)) },
       { name: "labels", label: "For VMs with the labels", required: true, hint: "Such as app=media,env=prod." },
@@ -61,9 +61,11 @@ export const storageSection = view(HTML, (life) => {
         {
           title: "Open for",
           isLabelled: true,
-          cell: (row) => (row.labels ? clientOf(row) : "A VM that was connected"),
+          cell: (row) =>
+            row.labels
+              ? [`VMs with ${clientOf(row)}: `, row.vms.length ? shortened(row.vms, ", ") : "none yet"]
+              : `${clientOf(row)}, which was connected when the ports were closed`,
         },
-        { title: "VMs", isLabelled: true, cell: ({ vms }) => shortened(vms, ", ") },
       ],
       actions: (row) => [
         {

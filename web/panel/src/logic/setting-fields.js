@@ -34,7 +34,7 @@ export const GROUPS = {
       () => ({ split: several("team=web") }),
     ],
     passive: [
-      "No forward leads to it and no rule admits it by its labels. They still close it. Copies begin like this.",
+      "Its labels then bring it no forwards and no access to other VMs. Rules still protect it. A copy is passive at first.",
     ],
   },
   "Starting and failover": {
@@ -111,7 +111,7 @@ export const GROUPS = {
     any_mac: ["For CARP, macvlan and VMs inside it."],
     further_addresses: [
       "In the cluster's network. VMs can share one, as keepalived does.",
-      () => ({ split: several("10.77.1.200") }),
+      () => ({ split: several("Add an address") }),
     ],
     video_memory: ["A 4K screen needs 32M.", () => oneOf(["", "32M", "64M", "128M", "256M"], { "": "16M" })],
     cluster_card: ["Without it, no forward reaches the VM, and its name does not resolve."],

@@ -70,6 +70,7 @@ export const hasDevice = (vm, name) => vm.devices?.split(",").includes(name) ?? 
 export function settingFact(setting, vm) {
   const value = valueIn(setting, vm);
   const text = typeof value === "boolean" ? (value ? "Yes" : "No") : choiceText(String(value || ""));
-  if (setting.name === "cpu_features") return [labelOf(setting.name), text.replaceAll(",", ", ")];
+  if (/^(cpu_features|further_addresses)$/.test(setting.name))
+    return [labelOf(setting.name), text.replaceAll(",", ", ")];
   return [labelOf(setting.name), text && setting.name === "description" ? { text, class: "written" } : text];
 }

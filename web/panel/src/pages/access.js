@@ -148,7 +148,7 @@ export default view(html, (life) => {
             href: byActor({ kind: "token", id }),
           }),
         },
-        { title: "Kind", class: "mid", cell: (token) => kindText(token, store.session?.token_id) },
+        { title: "Kind", cell: (token) => kindText(token, store.session?.token_id) },
         { title: "Role", class: "nowrap", cell: (token) => word(token.role) },
         { title: "Scope", cell: (token) => ({ text: scopeText(token), class: "clamp" }) },
         { title: "Created", class: "mid nowrap", cell: (token) => moment(token.created_at, store.now) },

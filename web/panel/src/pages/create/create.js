@@ -16,7 +16,6 @@ import { go, route } from "../../store/route.js";
 import { hasLevel4, hosts, store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
-import { cloudInitFields } from "../../ui/cloud-init-fields.js";
 import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
 import { fieldNames, withFields } from "../../ui/fields.js";
 import { lazy } from "../../ui/lazy.js";
@@ -221,7 +220,7 @@ export default view(withFields(html), (life) => {
     bridges: () => [...new Set([...offered((node) => node.bridges), ...draft.bridges])],
     installs,
     templateLabel,
-    rare: cloudInitFields(draft),
+    rare: lazy(async () => (await import("../../ui/cloud-init-fields.js")).cloudInitFields(draft)),
     olderVersions: () => chosen()?.versions.slice(1) ?? [],
     versionText: (/** @type {Api.TemplateVersion} */ { version, added_at }) =>
       `${version.slice(0, 8)}, ${moment(added_at, store.now)}`,

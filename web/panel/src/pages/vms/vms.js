@@ -26,7 +26,7 @@ const COLUMNS = [
   { id: "cpu", title: "CPU", class: "num" },
   { id: "memory", title: "Memory", class: "num" },
   { id: "disk", title: "Disk", class: "num mid" },
-  { id: "template", title: "Template", class: "wide" },
+  { id: "template", title: "Template", class: "" },
 ];
 
 const filter = () => route.query.q ?? "";
