@@ -25,7 +25,7 @@ const FREE_ADDRESS = "A free address of the hosts' LAN, outside the router's DHC
 const PORTS = {
   name: "ports",
   label: "Ports",
-  hint: "8080:80 forwards port 8080 to the guest's port 80. Other forms: 443, 53/udp, 5000-5010.",
+  hint: "One port or range. 8080:80 forwards port 8080 to the guest's port 80. Other forms: 443, 53/udp, 5000-5010.",
 };
 /** @type {Field} */
 const AT = {

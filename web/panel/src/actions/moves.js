@@ -145,10 +145,12 @@ export function askToMove(vms) {
 /** @param {string} name */
 export async function askToEvacuate(name) {
   const vms = store.vms.filter((vm) => vm.node === name && vm.phase !== "deleting");
+  const plans = await planAll(automaticFirst(vms), {});
+  for (const plan of plans) if (plan.vm.desired === "stopped") plan.text += " It stays if you leave stopped VMs here.";
   ask({
     title: `Evacuate ${name}?`,
     text: "It gets no new VMs, and moves its own away. “Bring VMs back” returns them later. You can close this page meanwhile.",
-    lines: vms.length ? linesOf(await planAll(automaticFirst(vms), {})) : undefined,
+    lines: vms.length ? linesOf(plans) : undefined,
     fields: [RESTART, { name: "leave", kind: "check", label: "Leave stopped VMs here" }],
     submit: `Evacuate ${name}`,
     run: ({ restart, leave }) =>

@@ -1,6 +1,6 @@
 // What can be done to one VM or to several, for the list and for the page of a VM.
 import { send } from "../api/client.js";
-import { count, size } from "../logic/format.js";
+import { count, sentence, size } from "../logic/format.js";
 import { enqueue } from "../store/queue.js";
 import { putVm, store, whyNoChange, whyNotAllowed } from "../store/store.js";
 
@@ -40,6 +40,12 @@ export function forEach(vms, verb, run) {
 
 /** The name of one VM, or "3 VMs". @param {readonly Vm[]} vms */
 export const nameOrCount = (vms) => (vms.length === 1 ? vms[0].name : count(vms.length, "VM"));
+
+/** A message of the API as a sentence, which may begin with the name of a VM. @param {string} text */
+export function sentenceOnVm(text) {
+  const name = store.vms.find((vm) => text.startsWith(`${vm.name} `))?.name ?? "";
+  return name + sentence(text.slice(name.length));
+}
 
 /** The disks of a VM with their sizes: "root 10 GiB, data 1 TiB". @param {Vm} vm */
 export function disksText(vm) {

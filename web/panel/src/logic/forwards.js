@@ -19,6 +19,7 @@ export function sourcesOf(text) {
  */
 export function forwardRequest(target, { labels, ports, at, from = "" }) {
   if (target.vm && !ports) throw new Error("give ports, or all for the whole floating address");
+  if (words(ports ?? "").length > 1) throw new Error("a forward has one port or range; add a forward for each");
   const networks = sourcesOf(from).map(networkOf);
   return {
     ...target,

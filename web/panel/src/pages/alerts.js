@@ -94,7 +94,9 @@ export default view(html, (life) => {
     }),
     test: () => ({
       label: "Send a test",
-      reason: whyNotAllowed("admin") || (Object.keys(settings.value ?? {}).length ? "" : "Nothing is set up."),
+      reason:
+        whyNotAllowed("admin") ||
+        (channels(settings.value ?? {}).some((one) => one.destination) ? "" : "Nothing is set up."),
       run: () => enqueue("Send a test alert", () => send("POST", "/notify/test").then(() => "It was sent.")),
     }),
     list: table({

@@ -3,9 +3,10 @@ import { restoreLost } from "../actions/backups/lost.js";
 import { acknowledge } from "../actions/checks.js";
 import { canFailOver, failOver } from "../actions/failover.js";
 import { cordon, evacuation, removeNode } from "../actions/nodes.js";
+import { sentenceOnVm } from "../actions/vms.js";
 import { read, send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
-import { moment, sentence, sizeOf, word } from "../logic/format.js";
+import { moment, sizeOf, word } from "../logic/format.js";
 import { LABELS_HINT, labelPatch, labelsText, parseLabels } from "../logic/labels.js";
 import { memo } from "../logic/memo.js";
 import { nodeState, roleText } from "../logic/states.js";
@@ -133,7 +134,9 @@ export default view(html, (life) => {
         {
           title: "Details",
           cell: ({ seen, means, remedy }) =>
-            [seen, means, remedy && `Remedy: ${remedy}`].flatMap((text) => (text ? [sentence(text)] : [])).join(" "),
+            [seen, means, remedy && `Remedy: ${remedy}`]
+              .flatMap((text) => (text ? [sentenceOnVm(text)] : []))
+              .join(" "),
         },
       ],
       actions({ check, topic, verdict, acknowledged }) {

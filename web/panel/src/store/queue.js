@@ -1,6 +1,7 @@
 // The queue for this page's own long or many requests. Each job keeps its result until the user clears it.
 import Alpine from "@alpinejs/csp";
 import { hooks, problemOf } from "../api/client.js";
+import { localTimes } from "../logic/format.js";
 import { store } from "./store.js";
 
 /**
@@ -86,7 +87,7 @@ const DEEDS = [
 hooks.warned = (detail, vmId, request) => {
   const deed = DEEDS.find(([pattern]) => pattern.test(request))?.[1] ?? "Change";
   const what = store.vms.find(({ id }) => id === vmId)?.name ?? "the cluster";
-  report({ title: `${deed} ${what}`, state: "warning", detail });
+  report({ title: `${deed} ${what}`, state: "warning", detail: localTimes(detail, store.now) });
 };
 
 export function cancelWaiting() {

@@ -38,6 +38,10 @@ test("a request omits empty fields, and completes single addresses", () => {
   });
 });
 
+test("a list of ports is refused with what to do instead", () => {
+  assert.throws(() => forwardRequest({ vm: "web" }, { ports: "80, 443" }), /add a forward for each/);
+});
+
 test("texts name the guest's ports, the holder and ready VMs", () => {
   assert.deepEqual([{ ports: "8080:80/tcp" }, {}].map(guestPorts), ["80/tcp", "all"]);
   assert.equal(openText({ at, addresses: [{ address: at, node: "n2" }] }), `${at}, held by n2`);

@@ -37,9 +37,12 @@ export async function askToRestoreLost(node) {
   const without = statuses.filter((status) => status.node === node && !status.newest);
   const missing = without.length ? ` These have no backup: ${without.map(({ vm }) => vm).join(", ")}.` : "";
   if (!lost.length) return ask({ title, text: `No VM of ${node} is both lost and backed up.${missing}` });
+  const kept = store.nodes.some(({ name }) => name === node)
+    ? ` The VMs on ${node} are renamed and keep their disks; they are switched off when it is back.`
+    : "";
   ask({
     title: `${title}?`,
-    text: `Each is restored on another node from its newest backup, without anything that was written later. The VMs on ${node} are renamed and keep their disks; they are switched off when it is back. Keep this browser tab open until the last restore has begun.${missing}`,
+    text: `Each is restored on another node from its newest backup, without anything that was written later.${kept} Keep this browser tab open until the last restore has begun.${missing}`,
     fields: lost.map(({ vm = "", newest, passed_over, lost: why = "" }, index) => ({
       name: `vm-${index}`,
       kind: "check",

@@ -3,9 +3,9 @@ import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { copyName, restoreChoices, restoreQuery } from "../../logic/backup-forms.js";
 import { madeAt, restoredText, shortId } from "../../logic/backups.js";
-import { sentence } from "../../logic/format.js";
 import { putVm, store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
+import { sentenceOnVm } from "../vms.js";
 import { enqueueLong, nodeField } from "./rights-and-fields.js";
 
 /** @param {Api.Backup} backup @param {Record<string, string>} options @returns {Promise<Api.Restored>} */
@@ -23,7 +23,7 @@ function askToConfirm(backup, options, { vm, replaced, notes }) {
   if (replaced) lines.push(["Present VM becomes", replaced]);
   ask({
     title: replaced ? `Replace ${vm.name}?` : `Restore as ${vm.name}?`,
-    text: [replaced ? loss : "No other VM changes.", ...notes.map(sentence)].join(" "),
+    text: [replaced ? loss : "No other VM changes.", ...notes.map(sentenceOnVm)].join(" "),
     lines,
     submit: replaced ? `Replace ${vm.name}` : "Restore",
     risk: Boolean(replaced),
@@ -72,7 +72,7 @@ export async function askToUndoRestore(vm) {
   const { notes } = await undo({ dry_run: "true" });
   ask({
     title: `Undo the restore of ${vm.name}?`,
-    text: [`The present ${vm.name} is switched off.`, ...notes.map(sentence)].join(" "),
+    text: [`The present ${vm.name} is switched off.`, ...notes.map(sentenceOnVm)].join(" "),
     submit: "Undo the restore",
     risk: true,
     run: async () => putVm((await undo({})).vm),

@@ -100,7 +100,9 @@ function diskActions(vm, disk) {
     submit: `Detach ${name}`,
     run: async () => putVm(await send("POST", `/vms/${vm.id}/disks/${name}/detach`)),
   });
-  const save = exportDisk(`${vm.name}-${name || "root"}`, `/vms/${vm.id}`, "operator", vm.node, name);
+  // A data disk can be named root too. Backups call its file disk-root.
+  const file = name === "root" ? "disk-root" : name || "root";
+  const save = exportDisk(`${vm.name}-${file}`, `/vms/${vm.id}`, "operator", vm.node, name);
   return name ? [grow, move, save, detach, remove] : [grow, move, save];
 }
 
@@ -231,7 +233,7 @@ function clusterCardActions(vm) {
 const upgrade = (vm) =>
   asking("Upgrade…", {
     title: "Upgrade the hardware",
-    text: `From its next start, ${vm.name} has the CPU, the machine type, the queues and the generation ID that a new VM would get. This replaces its CPU model ${vm.cpu_model}.`,
+    text: `From its next start, ${vm.name} has the CPU, the machine type, the queues, the generation ID and the growth of memory that a new VM would get. This replaces its CPU model ${vm.cpu_model}.`,
     submit: "Upgrade",
     run: () => changeVm(vm, { upgrade_hardware: true }),
   });
@@ -278,8 +280,8 @@ export function hardwareTab(vm) {
         rows: () => disksOf(vm()),
         key: (disk) => disk.name,
         columns: [
-          { title: "Name", cell: (disk) => disk.name || "root" },
-          { title: "Pool", isLabelled: true, cell: poolText },
+          { title: "Name", cell: ({ name }) => (name === "root" ? "root (data disk)" : name || "root") },
+          { title: "Pool", class: "pool", isLabelled: true, cell: poolText },
           { title: "Size", class: "num", cell: (disk) => size(disk.size) },
           { title: "Used", class: "num", isLabelled: true, cell: (disk) => size(used(disk)) },
         ],

@@ -122,6 +122,15 @@ export const backupSteps = {
     await refused(page);
   },
 
+  async "the restore of a removed node's VMs promises no kept disks"(page, cluster) {
+    for (const isRemoved of [false, true]) {
+      const nodes = inventCluster()["/nodes"].filter(({ name }) => !isRemoved || name !== "ume");
+      await open(page, cluster, "/backups", { "/nodes": nodes });
+      await button(page, "Restore the VMs of ume").click();
+      assert.equal(/keep their disks/.test(await dialog(page).innerText()), !isRemoved);
+    }
+  },
+
   async "a dead node's VMs are restored in turn, unless they are back"(page, cluster) {
     await open(page, cluster, "/nodes/ume");
     const statuses = cluster.answers["/backup-status"];

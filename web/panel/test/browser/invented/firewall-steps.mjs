@@ -52,7 +52,7 @@ export const firewallSteps = {
     await link(page.getByRole("table", { name: "Who can reach this VM" }), "shop-web-1").waitFor();
     await inspect(page);
     const json = cluster.answers["/vms"].find(({ name }) => name === "shop-db-2");
-    const headers = { "waifu-warning": "shop-db-2 is no longer closed by a rule" };
+    const headers = { "waifu-warning": "shop-db-2 is no longer closed by a rule, from 2020-06-15T12:00:00.714Z on" };
     await page.route(`**/vms/${json.id}`, (route) => route.fulfill({ json, headers }));
     const losses = [{ of: "rules", text: "this leaves shop-db-2 without its firewall rules" }];
     cluster.answers[`PATCH /vms/${json.id}`] = { vm: json, changes: [], losses };
@@ -61,7 +61,7 @@ export const firewallSteps = {
     await sees(dialog(page), "without its firewall rules");
     const [request] = await Promise.all([page.waitForRequest(`**/vms/${json.id}`), submit(page, "Change the labels")]);
     assert.equal(request.postDataJSON().confirm_losses, true);
-    await sees(page, "no longer closed by a rule");
+    await sees(page, /no longer closed by a rule, from 1\d Jun 2020 on/);
     await page.unroute(`**/vms/${json.id}`);
     await button(page, "Clear finished").click();
   },

@@ -72,6 +72,42 @@ export const pageSteps = {
     await sees(dialog(page), "cannot do that");
   },
 
+  async "an evacuation's plan names the VMs that may stay"(page, cluster) {
+    await open(page, cluster, "/nodes/yuzu", (answers) => {
+      vmOf(answers, "wiki").desired = "stopped";
+      answers["/nodes/*/doctor"].findings = [{ check: "other", verdict: "warning", seen: "wiki does not leave" }];
+    });
+    await sees(page, /^wiki does not leave\./);
+    await button(page, "Evacuate yuzu…").click();
+    const line = (name) => dialog(page).getByRole("listitem").filter({ hasText: name }).innerText();
+    assert.match(await line("wiki"), /It stays if/);
+    assert.doesNotMatch(await line("dns-1"), /It stays if/);
+  },
+
+  async "a name alone gives alerts nothing to test"(page, cluster) {
+    await open(page, cluster, "/alerts", (answers) => Object.assign(answers, { "/notify": { name: "cellar" } }));
+    await sees(page, "cellar");
+    assert.equal(await button(page, "Send a test").getAttribute("title"), "Nothing is set up.");
+  },
+
+  async "a data disk named root differs from the root disk"(page, cluster) {
+    await open(page, cluster, "/vms/wiki/hardware", (answers) => {
+      vmOf(answers, "wiki").disks = { root: 2 ** 30 };
+    });
+    await button(row(page, "root"), "Export wiki-root").waitFor();
+    await button(row(page, "root (data disk)"), "Export wiki-disk-root").waitFor();
+  },
+
+  async "the list shows labels on a laptop and on a phone"(page, cluster) {
+    await open(page, cluster, "/vms");
+    const before = page.viewportSize();
+    for (const width of [1280, 390]) {
+      await page.setViewportSize({ width, height: 800 });
+      await sees(row(page, "ci-runner-1"), "team=ci");
+    }
+    await page.setViewportSize(before);
+  },
+
   async "a migration is one row with its own time"(page, cluster) {
     await open(page, cluster, "/vms/wiki", (answers) => {
       Object.assign(answers["/tasks?all=true"][0], { kind: "snapshot", object: "vm/git", detail: "expire" });
