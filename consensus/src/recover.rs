@@ -146,7 +146,7 @@ impl Files {
         me: NodeId,
         random: u32,
         at: Timestamp,
-        first: Vec<Command>,
+        first: Vec<(Actor, Command)>,
     ) -> Result<u64, TakeOverError> {
         let open = OpenFiles::new(&self.dir)?;
         let begun = open.take_over(&self.dir, me, random, at, first).await;
@@ -212,7 +212,7 @@ impl OpenFiles {
         me: NodeId,
         random: u32,
         at: Timestamp,
-        first: Vec<Command>,
+        first: Vec<(Actor, Command)>,
     ) -> Result<u64, TakeOverError> {
         self.apply_all().await?;
         let last = self.state.progress().last;
@@ -223,10 +223,10 @@ impl OpenFiles {
         let id = |index| LogId::new(leader, index);
         let members = Membership::new_with_defaults(vec![BTreeSet::from([me])], [me]);
         let mut entries = vec![Entry { log_id: id(begin), payload: EntryPayload::Membership(members) }];
-        for (index, command) in (begin + 1..).zip(first) {
+        for (index, (actor, command)) in (begin + 1..).zip(first) {
             let request =
                 RequestKey { key: format!("takeover {index}"), body: Blake3([0; 32]), origin: Origin::Internal };
-            let logged = Logged::encode(&Envelope { request, actor: Actor::Node(me), at, command }).map_err(storage)?;
+            let logged = Logged::encode(&Envelope { request, actor, at, command }).map_err(storage)?;
             entries.push(Entry { log_id: id(index), payload: EntryPayload::Normal(logged) });
         }
         let end = id(begin + entries.len() as u64 - 1);

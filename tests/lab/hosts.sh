@@ -32,7 +32,7 @@ plain=
 # The directories that each host has for itself. run/dbus is among them because libvirt would otherwise ask the machine's
 # firewall, over D-Bus, to open ports.
 private=(etc/libvirt etc/waifud run/dbus run/libvirt run/tailscale run/waifud
-	var/cache/libvirt var/lib/libvirt var/lib/waifud var/log/libvirt)
+	var/cache/libvirt var/lib/libvirt var/lib/tailscale var/lib/waifud var/log/libvirt)
 
 # What libvirtd has learnt about QEMU. Each new host would start QEMU several times to learn it again. libvirtd checks
 # whether these files are still valid.

@@ -17,6 +17,9 @@ use std::net::Ipv4Addr;
 /// the beginnings of 10/8, 172.16/12 and 192.168/16.
 pub const DEFAULT_CIDR: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 77, 0, 0), 16);
 
+/// The addresses that Tailscale gives out. Providers use them behind their NAT too (RFC 6598).
+pub const TAILNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10);
+
 /// The default prefix length of a node's subnet; `waifud init` can set another. It allows 253 guests on each of 256
 /// nodes.
 pub const DEFAULT_SUBNET_PREFIX: u8 = 24;
@@ -32,7 +35,7 @@ const PRIVATE: [Ipv4Net; 5] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
-    Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10),
+    TAILNET,
     Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15),
 ];
 

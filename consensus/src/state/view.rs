@@ -270,6 +270,11 @@ impl<'a> View<'a> {
         events::was_deleted(*self, vm)
     }
 
+    /// Whether a user has asked to erase the VM's disks at once, and its owner has done so.
+    pub fn was_deleted_for_good(&self, vm: VmId) -> Result<bool, ReadError> {
+        events::was_deleted_for_good(*self, vm)
+    }
+
     /// Template versions whose deletion is in the event history, including those that were added again later.
     pub fn deleted_versions(&self) -> Result<BTreeSet<Blake3>, ReadError> {
         events::deleted_versions(*self)

@@ -18,7 +18,7 @@ use waifud_api::{
 };
 use waifud_model::{
     firewall::{Allow, Rule, Service, spelled},
-    forward::is_global,
+    forward::{Ports, is_global},
     labels::Labels,
     name::VmName,
     vm::Phase,
@@ -95,22 +95,42 @@ impl Network {
         others.filter(|rule| targets.contains(&spelled(&rule.to))).collect()
     }
 
-    /// The forwards that no file has or replaces, to the targets of those that one has.
-    pub(super) fn other_forwards(&self) -> Vec<&Forward> {
+    /// The forwards that no file has or replaces, each with those that one has to its target.
+    ///
+    /// A forward to a VM's name and one to its labels have the same target if they lead to the same port of its guest.
+    pub(super) fn other_forwards(&self) -> Vec<(&Forward, Vec<&ForwardCreate>)> {
         let openings: BTreeSet<_> = self.wanted_forwards.iter().map(ForwardCreate::opening).collect();
-        let targets: BTreeSet<_> = self.wanted_forwards.iter().map(requested_target).collect();
-        let others = self.forwards.iter().filter(|forward| !openings.contains(&forward.opening));
-        others.filter(|forward| targets.contains(&requested_target(&forward.request()))).collect()
+        let mut by_target = BTreeMap::<_, Vec<_>>::new();
+        self.wanted_forwards.iter().for_each(|one| by_target.entry(requested_target(one)).or_default().push(one));
+        let mut by_vm = BTreeMap::<_, Vec<_>>::new();
+        for all in by_target.values() {
+            let leads = |vm: &(&VmName, &Labels)| all[0].labels.as_ref().is_some_and(|to| self.leads(to, *vm));
+            let by_labels = all[0].labels.iter().flat_map(|_| self.labels.iter().filter(leads).map(|(name, _)| name));
+            by_labels.chain(&all[0].vm).for_each(|name| by_vm.entry(name).or_default().extend(all.iter().copied()));
+        }
+        let mut others = Vec::new();
+        for forward in self.forwards.iter().filter(|forward| !openings.contains(&forward.opening)) {
+            let mut wanted = by_target.get(&requested_target(&forward.request())).cloned().unwrap_or_default();
+            let only = if let [only] = forward.vms.as_slice() { Some(&only.name) } else { forward.vm.as_ref() };
+            if let Some(only) = only.filter(|_| wanted.is_empty()) {
+                let inner = |ports: Option<Ports>| ports.map(|ports| Ports { outer: ports.inner, ..ports });
+                let shares_a_port = |one: &&ForwardCreate| {
+                    inner(one.ports).zip(inner(forward.ports)).is_none_or(|(one, other)| one.overlaps(other))
+                };
+                wanted.extend(by_vm.get(only).into_iter().flatten().copied().filter(shares_a_port));
+            }
+            others.extend((!wanted.is_empty()).then_some((forward, wanted)));
+        }
+        others
     }
 
     /// Adds a step for each of those to a plan that has the steps of the files. Nothing is deleted if what takes its place is refused.
     pub(super) async fn plan_others(&self, context: &Context, plan: &mut Plan) -> Result<(), Failure> {
         let refused = plan.steps.iter().filter(|step| matches!(step.action, Action::Cannot { .. }));
         let refused: BTreeSet<_> = refused.map(|step| step.object.clone()).collect();
-        for forward in self.other_forwards() {
+        for (forward, wanted) in self.other_forwards() {
             let request = forward.request();
             let target = requested_target(&request);
-            let wanted = Vec::from_iter(self.wanted_forwards.iter().filter(|one| requested_target(one) == target));
             let object = Object::forward(&forward.opening);
             let is_replaced = wanted.iter().all(|one| !refused.contains(&Object::forward(one.opening())));
             plan.steps.push(if self.prunes && is_replaced {

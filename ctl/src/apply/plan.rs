@@ -213,11 +213,11 @@ impl Plan {
     /// The question to confirm deletions and lost protections; none if the plan has neither.
     pub(crate) fn question(&self) -> Option<String> {
         let lost: Vec<_> = self.steps.iter().filter_map(|step| step.action.loses(&step.object)).collect();
-        let deletions = (!lost.is_empty()).then(|| format!("Delete {}? This cannot be undone.", lost.join("; ")));
+        let deletions = (!lost.is_empty()).then(|| format!("Delete {}?", lost.join("; ")));
         let losses = self.steps.iter().flat_map(|step| step.action.losses()).map(|loss| loss.text.as_str());
         let losses = Vec::from_iter(losses).join("; ");
-        let labels = (!losses.is_empty()).then(|| format!("Change the labels, although {losses}?"));
-        labels.into_iter().chain(deletions).reduce(|one, other| format!("{one} {other}"))
+        let losses = (!losses.is_empty()).then(|| format!("Go on, although {losses}?"));
+        losses.into_iter().chain(deletions).reduce(|one, other| format!("{one} {other}"))
     }
 
     /// Refuses the changes by which a VM loses a protection.

@@ -31,15 +31,16 @@ pub(super) async fn plan(context: &Context, network: &Network, plan: &mut Plan) 
     if request.add.is_empty() {
         return Ok(());
     }
-    // The dry runs of the VMs have not counted the new rules, which close them before their labels change.
+    // The dry runs of the VMs have not counted the new rules, which close them before they change.
     for step in &mut plan.steps {
-        if let Action::Change { wanted, difference, .. } = &mut step.action
-            && let Some(labels) = &wanted.document.labels
+        let Action::Change { wanted, difference, .. } = &mut step.action else { continue };
+        if let Some(labels) = &wanted.document.labels
             && network.wanted_rules.iter().any(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels))
         {
             difference.losses.retain(|loss| loss.of != Loss::RULES);
             difference.update.confirm_losses = !difference.losses.is_empty();
         }
+        difference.update.confirm_losses |= difference.update.bridges.iter().flatten().next().is_some();
     }
     let is_new = |step: &&mut Step| matches!(step.action, Action::Rule { .. });
     match context.client.change_net_rules(&request, true, &IdempotencyKey::random()).await {

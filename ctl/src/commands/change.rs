@@ -182,7 +182,7 @@ async fn each(context: &Context, selection: &Selection, update: &VmUpdate, done:
     let is_single = selected.is_single();
     let mut ends = selected.ends;
     for name in &selected.names {
-        match confirmed(context, name, update).await {
+        match confirmed(context, name, update, None).await {
             Ok(vm) => {
                 context.progress.done(&format!("{} {}", vm.name, done.0), done.1);
                 ends.push(Exit::Done);
@@ -196,15 +196,21 @@ async fn each(context: &Context, selection: &Selection, update: &VmUpdate, done:
 }
 
 /// Sends a change, and asks if the cluster answers that the VM would lose a protection.
-async fn confirmed(context: &Context, name: &VmName, update: &VmUpdate) -> Result<Vm, Failure> {
-    let mut update = update.clone();
-    let mut sent = wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await;
+async fn confirmed(
+    context: &Context,
+    name: &VmName,
+    update: &VmUpdate,
+    expect: Option<Generation>,
+) -> Result<Vm, Failure> {
+    let send = async |update: &VmUpdate| {
+        wait::accepted(context.client.update_vm(name, update, expect, &IdempotencyKey::random())).await
+    };
+    let mut sent = send(update).await;
     if let Some(problem) = sent.as_ref().err().and_then(Failure::problem)
         && let Some(losses) = problem.errors.iter().find(|error| error.field == Loss::CONFIRMATION)
     {
-        confirm::agree(context, &format!("Change the labels, although {}?", losses.message)).await?;
-        update.confirm_losses = true;
-        sent = wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await;
+        confirm::agree(context, &format!("Change {name}, although {}?", losses.message)).await?;
+        sent = send(&VmUpdate { confirm_losses: true, ..update.clone() }).await;
     }
     Ok(context.value(sent?))
 }
@@ -342,9 +348,7 @@ async fn make(
         }
         return context.out.list(&change::lines(&preview.changes));
     }
-    let key = IdempotencyKey::random();
-    let changed = context.client.update_vm(name, update, *expect, &key);
-    let vm = context.value(wait::accepted(changed).await?);
+    let vm = confirmed(context, name, update, *expect).await?;
     if let Some(at) = vm.expires_at.filter(|_| update.expires.is_some()) {
         context.hint(&format!("{name} is deleted at {at}"));
     }

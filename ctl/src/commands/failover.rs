@@ -61,10 +61,16 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
         let plan = wait::job(context, context.client.fail_over(name, query)).await?;
         for Obstacle { why, remedy } in &plan.obstacles {
             if plan.owner_answers && !force {
-                let remedy = format!(
-                    "{remedy}. If {} cannot run it, do without that node: waifuctl failover {name} --force",
-                    plan.from
-                );
+                // An obstacle on the target would also stop a forced failover, after that has ended the guest.
+                let forced = FailoverQuery { to: to.clone(), force: true, dry_run: true };
+                let forced = wait::job(context, context.client.fail_over(name, forced)).await;
+                let remedy = match forced.is_ok_and(|forced| forced.obstacles.is_empty()) {
+                    true => format!(
+                        "{remedy}. If {} cannot run it, do without that node: waifuctl failover {name} --force",
+                        plan.from
+                    ),
+                    false => remedy.clone(),
+                };
                 return Err(Failure::ended(Exit::Failed, format!("{name} cannot move: {why}"), remedy));
             }
             context.hint(&format!("warning: {name} may not start: {why}"));

@@ -230,6 +230,11 @@ async fn delete(context: &Context, which: Which) -> Result<(), Failure> {
         context.hint("would delete these forwards");
         return context.out.list(&found);
     }
+    // Scripts name only the VM to close all its ports, but a person may have forgotten the port.
+    if ports.is_empty() && found.len() > 1 && context.terminal.can_ask() {
+        let all = Vec::from_iter(found.iter().map(|forward| forward.opening.as_str())).join(", ");
+        confirm::agree(context, &format!("Delete the forwards {all}?")).await?;
+    }
     let mut ends = Vec::new();
     for forward in &found {
         ends.push(match wait::accepted(context.client.delete_forward(forward.id)).await {

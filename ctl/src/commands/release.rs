@@ -32,7 +32,7 @@ pub(crate) async fn run(context: &Context, Args { name, dry_run }: &Args) -> Res
     if *dry_run {
         return context.out.list(&[vm]);
     }
-    confirm::agree(context, &format!("Release {name}? It is no longer a VM of this cluster then.")).await?;
+    confirm::agree(context, &format!("Release {name}? It leaves this cluster, and its snapshots are deleted.")).await?;
     let vm = context.value(wait::accepted(context.client.release_vm(name, false)).await?).vm;
     if !context.wait {
         context.hint(&Goal::Gone.follow(name));

@@ -51,7 +51,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     let Args { name, listen, anyone, open } = args;
     if !listen.ip().is_loopback() && !anyone {
         return Err(Failure::Usage(format!(
-            "users of other machines cannot be told apart; forward a port of 127.0.0.1 with ssh -L, or add --anyone to let \
+            "users of other machines cannot be identified; forward a port of 127.0.0.1 with ssh -L, or add --anyone to let \
              everyone who reaches {listen} control the VM"
         )));
     }

@@ -142,8 +142,9 @@ async fn prune_deletes_labelled_vms_after_confirmation() {
         ! vm safe   cannot be done
             it is not in any file, but cannot be deleted: safe is protected [protected]
         1 to delete, 1 unchanged, 1 that cannot be done
-        error: Delete vm web-1 on n2 with its disks? This cannot be undone. There is no terminal to ask on: use --yes to confirm
-    "#]].assert_eq(&format!("{}\n{}{}", asked.code, asked.out, asked.err));
+        error: Delete vm web-1 on n2 with its disks? There is no terminal to ask on: use --yes to confirm
+    "#]]
+    .assert_eq(&format!("{}\n{}{}", asked.code, asked.out, asked.err));
     assert_eq!(cluster.kept().vms.len(), 4);
     let agreed = less.apply(&fake, &["--prune", "-l", "app=shop", "--yes", "-o", "json"]).await;
     expect![[r#"

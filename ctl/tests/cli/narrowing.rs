@@ -88,6 +88,16 @@ async fn wide_rule_and_forward_fail_the_run_until_pruned() {
 }
 
 #[tokio::test]
+async fn forward_by_name_is_surplus_beside_one_by_labels() {
+    let (cluster, fake) =
+        with(&[DB, "{kind: forward, vm: db, ports: 5432}", "{kind: forward, vm: db, ports: 80}"]).await;
+    let narrow = files(&[DB, "{kind: forward, labels: {app: db}, ports: '5433:5432', from: 10.1.0.0/24}"]);
+    assert_eq!(narrow.apply(&fake, &[]).await.code, 8);
+    assert_eq!(narrow.apply(&fake, &["--prune", "--yes"]).await.code, 0);
+    assert_eq!(network(&cluster), ["80/tcp", "5433/tcp"]);
+}
+
+#[tokio::test]
 async fn old_rule_stays_if_the_new_one_is_refused() {
     for refused in ["trial of rules", "new rules"] {
         let (cluster, fake) = with(&[WIDE]).await;

@@ -25,6 +25,7 @@ pub trait AnyRepository: Send + Sync + Debug {
     fn verify(&self, id: &str, control: &Control) -> Result<()>;
     fn forget(&self, ids: &[String]) -> Result<()>;
     fn prune(&self, control: &Control) -> Result<Pruned>;
+    fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>>;
 }
 
 /// The real ones.
@@ -81,5 +82,9 @@ impl AnyRepository for Repository {
 
     fn prune(&self, control: &Control) -> Result<Pruned> {
         self.prune(control)
+    }
+
+    fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>> {
+        self.incomplete_backups(control)
     }
 }

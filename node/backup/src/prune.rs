@@ -108,7 +108,7 @@ impl Repository {
     }
 
     /// The backups whose tree cannot be read, or whose chunks are not all in the index.
-    fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>> {
+    pub fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>> {
         // Lists and the index skip damaged files, but pruning must not. This error names the file.
         for kind in [Kind::Snapshot, Kind::Index] {
             for id in self.ids(kind, control)? {

@@ -8,6 +8,7 @@
 //!   guest ──> other nodes         ICMP; else refused: guests arrive there under the address of their own node
 //!   guest ──> NFS and Ceph ports  of the servers of pools and targets: refused. An exception opens them, also on a node
 //!   guest ──> closed networks     answers; else refused
+//!   guest ──> the tailnet         the same, unless it is in no_masquerade: there, the host's address is its identity
 //!   guest ──> anywhere else       yes; under the host's address if the destination has no route back
 //!   anywhere ──> guest            answers; guests of other nodes and laptops, through the mesh; networks in
 //!                                 no_masquerade; the tailnet; connections that the table of the forwards has marked
@@ -181,6 +182,7 @@ table inet waifud {
 		oifname { "{{ bridge }}", "{{ mesh }}" } accept
 		jump to_storage
 		ip daddr @nodes ip protocol != icmp reject with icmpx admin-prohibited
+		oifname "{{ self::TAILSCALE }}" ip daddr {{ network::TAILNET }} ip daddr != @direct ip daddr != @nodes reject with icmpx admin-prohibited
 {%- if !closed.is_empty() %}
 		ip daddr @closed reject with icmpx admin-prohibited
 {%- endif %}
@@ -200,8 +202,8 @@ table inet waifud {
 {%- if !friends.is_empty() %}
 		ip saddr @friends accept
 {%- endif %}
-{%- if let Some(tailscale) = tailscale %}
-		iifname "{{ tailscale }}" accept
+{%- if tailscale %}
+		iifname "{{ self::TAILSCALE }}" accept
 {%- endif %}
 		reject with icmpx admin-prohibited
 	}
@@ -292,8 +294,8 @@ struct Ruleset<'a> {
     storage: String,
     /// Networks that guests must not reach.
     closed: Vec<Ipv4Net>,
-    /// tailscaled's interface, if machines behind it may open connections to guests.
-    tailscale: Option<&'static str>,
+    /// Whether machines in the tailnet may open connections to guests.
+    tailscale: bool,
     /// The MAC addresses of guests' cards on bridges of the host, as ranges. libvirt's filter makes sure that a guest
     /// uses no other.
     cards: Vec<String>,
@@ -351,7 +353,7 @@ pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, closed: &Closed) 
         nodes: nodes.iter().copied().collect(),
         storage: storage::render(closed, !access.closed.is_empty()),
         closed: access.closed.iter().map(Ipv4Net::trunc).collect(),
-        tailscale: access.tailscale.then_some(TAILSCALE),
+        tailscale: access.tailscale,
         cards: card_ranges(),
         guest_routers: access.guest_routers,
     };

@@ -24,6 +24,8 @@ use tokio::net::UnixStream;
 
 /// tailscaled's default socket on Linux.
 pub const SOCKET: &str = "/var/run/tailscale/tailscaled.sock";
+/// Where it keeps the certificates that it has got.
+const CERTIFICATES: &str = "/var/lib/tailscale/certs";
 
 /// The only host name that tailscaled accepts; it treats others as a DNS rebinding attack on a browser.
 const HOST: &str = "local-tailscaled.sock";
@@ -109,14 +111,16 @@ impl Tailscale {
         self.change(|routes| replace_ours(routes, own, BTreeSet::new())).await
     }
 
-    /// The machine's name, and its key and certificates as PEM. None if tailscaled does not run, or offers none.
+    /// The machine's name, and its key and certificates as PEM. None if tailscaled does not run, or has none yet.
     pub async fn certificate(&self) -> Result<Option<(String, Vec<u8>)>, TailscaleError> {
         let path = "/localapi/v0/status?peers=false";
         let Some(status) = self.ask("tell its status", Method::GET, path, Vec::new(), TIMEOUT).await? else {
             return Ok(None);
         };
         let status: Status = serde_json::from_slice(&status).map_err(TailscaleError::Answer)?;
-        let Some(name) = status.cert_domains.into_iter().flatten().next() else { return Ok(None) };
+        // The first certificate publishes the name in the logs of Certificate Transparency, so a person must ask for it.
+        let is_issued = |name: &String| Path::new(CERTIFICATES).join(format!("{name}.crt")).exists();
+        let Some(name) = status.cert_domains.into_iter().flatten().find(is_issued) else { return Ok(None) };
         let path = format!("/localapi/v0/cert/{name}?type=pair");
         let pair = self.ask("give a certificate", Method::GET, &path, Vec::new(), CERTIFICATE_TIMEOUT).await?;
         Ok(pair.map(|pair| (name, pair)))

@@ -20,6 +20,7 @@ use waifud_api::{
 };
 use waifud_common::{causes::chain, text::decode};
 use waifud_consensus::recover::{StateCopy, takeovers};
+use waifud_model::token::ApiToken;
 use waifud_vms::backups::fetch_state;
 
 /// A recovery sheet with a chain of certificates is smaller.
@@ -197,7 +198,7 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     if let Some(fetched) = &fetched {
         output::hint(&format!("the backup was made at {}", Time(fetched.at)));
     }
-    say_content(&restore.backup, restore.replica.copy.as_ref().ok());
+    say_content(&restore);
     if !is_drill {
         warn_if_working(config, &restore).await;
     }
@@ -249,8 +250,9 @@ async fn address(config: &Config, recorded: SocketAddr) -> SocketAddr {
     })
 }
 
-/// Shows what a backup contains, and how it differs from the `present` state.
-fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
+/// Shows what a backup contains, and how it differs from the present state.
+fn say_content(restore: &Restore) {
+    let backup = &restore.backup;
     output::hint(&format!(
         "the backup's last change is of {}. It has {}, {}, and the nodes {}",
         Time(backup.applied.at),
@@ -258,7 +260,7 @@ fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
         output::count(backup.tokens.len(), "token"),
         names(backup.nodes.iter().map(|node| &node.name))
     ));
-    let Some(present) = present else {
+    let Ok(present) = &restore.replica.copy else {
         return output::hint(
             "tokens that were revoked since are valid again, and nodes that were removed since are members again. \
              Groups of single sign-on have their earlier rights",
@@ -270,17 +272,21 @@ fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
     let nodes = |of: &StateCopy, not: &StateCopy| {
         names(of.nodes.iter().filter(|node| not.nodes.iter().all(|other| other.id != node.id)).map(|node| &node.name))
     };
-    let revoked = backup.tokens.iter().filter(|token| present.tokens.iter().all(|other| other.id != token.id));
+    let tokens = |all: &[&ApiToken]| {
+        names(all.iter().map(|token| format!("{} ({})", token.id, token.description.escape_debug())))
+    };
+    let revoked = restore.revoked();
+    let is_new =
+        |token: &&ApiToken| present.tokens.iter().chain(revoked.iter().copied()).all(|other| other.id != token.id);
+    let returning = Vec::from_iter(backup.tokens.iter().filter(is_new));
     let forwards =
         |of: &StateCopy, not: &StateCopy| names(of.forwards.iter().filter(|one| !not.forwards.contains(one)));
     let rules = |of: &StateCopy, not: &StateCopy| names(of.net_rules.iter().filter(|one| !not.net_rules.contains(one)));
     let groups = backup.sso.rules.iter().filter(|rule| !present.sso.rules.contains(rule));
     let provider = backup.sso.provider.iter().filter(|_| backup.sso.provider != present.sso.provider);
     for (what, which) in [
-        (
-            "revoked tokens that are valid again",
-            names(revoked.map(|token| format!("{} ({})", token.id, token.description.escape_debug()))),
-        ),
+        ("tokens that stay revoked", tokens(&revoked)),
+        ("tokens that are valid again", tokens(&returning)),
         (
             "groups that have their earlier rights again",
             names(groups.map(|rule| format!("{} ({})", rule.group, rule.role))),

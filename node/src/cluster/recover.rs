@@ -43,7 +43,11 @@ use waifud_gossip::{
     join::JoiningNode,
     peers::BindError,
 };
-use waifud_model::{command::Command, name::NodeName, side_files};
+use waifud_model::{
+    command::{Actor, Command},
+    name::NodeName,
+    side_files,
+};
 
 /// Why recovery failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -225,7 +229,7 @@ fn table(copy: &StateCopy) -> PeerTable {
 }
 
 /// Starts a new history in the copy that is being prepared.
-async fn begin(new: &Path, me: &Identity, first: Vec<Command>) -> Result<(), RecoverError> {
+async fn begin(new: &Path, me: &Identity, first: Vec<(Actor, Command)>) -> Result<(), RecoverError> {
     let random = u32::from_be_bytes(random::bytes());
     let began = Files::claim(new)?.take_over(me.node(), random, clock::now(), first).await?;
     history::note_began(new, began).map_err(io(new))

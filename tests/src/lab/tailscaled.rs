@@ -17,11 +17,11 @@ impl Tailscaled {
     /// The name that it offers a certificate for.
     pub const NAME: &str = "node.example.ts.net";
     /// The file on the host with that certificate, which has signed itself.
-    pub const CERTIFICATE: &str = "/run/tailscale/certificate.pem";
+    pub const CERTIFICATE: &str = "/var/lib/tailscale/certs/node.example.ts.net.crt";
 
     /// Starts it on a host. A daemon that is started afterwards asks it at once.
     pub fn start(host: &Host) -> Result<Self> {
-        fs::create_dir_all(host.path("/run/tailscale"))?;
+        fs::create_dir_all(host.path("/var/lib/tailscale/certs"))?;
         let make = format!(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} \
              -addext subjectAltName=DNS:{name} -keyout /dev/stdout -out {}",

@@ -13,9 +13,13 @@ async fn link_leads_to_the_name_with_tailscales_certificate() -> Result<()> {
     let mut vm = small("web");
     vm.node = Some("n2".parse()?);
     cluster.client(1).create_vm(&vm, &key("web")).await?;
-    let _tailscaled = Tailscaled::start(cluster.host(1))?;
-    cluster.daemon(1).terminate(SOON)?;
-    cluster.start_daemon(1)?;
+    let _tailscaled = [Tailscaled::start(cluster.host(1))?, Tailscaled::start(cluster.host(3))?];
+    // n3 could get a certificate, but no person has asked for one.
+    std::fs::remove_file(cluster.host(3).path(Tailscaled::CERTIFICATE))?;
+    for index in [3, 1] {
+        cluster.daemon(index).terminate(SOON)?;
+        cluster.start_daemon(index)?;
+    }
     let origin = format!("https://{}:7443", Tailscaled::NAME);
     let token = cluster.waifuctl(2, &["token", "create", "--role", "viewer"])?.stdout;
     wait("the name on another node", async || {
@@ -23,6 +27,7 @@ async fn link_leads_to_the_name_with_tailscales_certificate() -> Result<()> {
         (node.panel? == origin).then_some(())
     })
     .await?;
+    assert_ne!(cluster.client(3).node(&"n3".parse()?).await?.value.panel.as_ref(), Some(&origin));
     let owner = "n2".parse()?;
     wait("n1 to hear of n2 again", async || cluster.client(1).node(&owner).await.ok()?.value.alive.then_some(()))
         .await?;

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use waifud_api::client::Client;
 use waifud_model::observed::VmState;
 use waifud_tests::{
-    cluster::{Cluster, WITH_GUESTS, wait},
+    cluster::{Cluster, SOON, WITH_GUESTS, wait},
     lab::{Lab, SshKey, debian_13_image, debian_image, eventually, program},
 };
 
@@ -54,7 +54,26 @@ async fn debian_applies_its_documents_and_obeys_its_agent() -> Result<()> {
     let bench = Bench::start(&debian_image()?).await?;
     let guests = bench.check(&[PLAIN]).await?;
     clock_is_right_after_a_pause(&bench.cluster, &bench.key, &guests[0]).await?;
+    new_memory_comes_online(&bench, &guests[0])?;
     agent::check(&bench.cluster, &guests[0])
+}
+
+/// Debian 12 leaves new memory offline. The rule from the vendor-data and the agent each bring it online without the other.
+fn new_memory_comes_online(Bench { cluster, key, .. }: &Bench, guest: &Guest) -> Result<()> {
+    let on = |command: &str| key.run(cluster.host(OBSERVER), "tester", &guest.ip, command);
+    let total =
+        || -> Result<u64> { Ok(on("awk '/MemTotal/ { print $2 }' /proc/meminfo")?.trim().parse::<u64>()? >> 10) };
+    let first = total()?;
+    let grow = |more: u64| {
+        ctl(cluster, 1, &["resize", &guest.name, "-m", &format!("{}M", 1024 + more)])?;
+        eventually("the new memory", SOON, || (total().ok()? == first + more).then_some(()))
+    };
+    on("sudo systemctl mask --now qemu-guest-agent")?;
+    grow(256)?;
+    on("sudo rm /etc/udev/rules.d/80-waifud-memory.rules && sudo udevadm control --reload")?;
+    on("sudo systemctl unmask qemu-guest-agent && sudo systemctl start qemu-guest-agent")?;
+    eventually("the agent", SOON, || ctl(cluster, 1, &["exec", &guest.name, "-n", "--", "true"]).ok())?;
+    grow(512)
 }
 
 #[tokio::test(flavor = "multi_thread")]

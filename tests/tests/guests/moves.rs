@@ -155,7 +155,12 @@ async fn moves_while_stopped(cluster: &Cluster) -> Result<()> {
     fs::write(file(3), &variables)?;
     ctl(cluster, 1, &["migrate", "efi", "--to", "n1"])?;
     assert!(fs::read(file(1))? == variables);
-    Ok(())
+
+    let copies =
+        || ctl(cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"]).map(|all| all.contains(&id.to_string()));
+    assert!(copies()?);
+    ctl(cluster, 1, &["delete", "efi", "--now", "--yes"])?;
+    wait("the copies of its moves to go", async || (!copies().ok()?).then_some(())).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -78,8 +78,9 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub expires: Option<ExpiryChange>,
-            /// Confirms new labels with which it loses its last firewall rule, an isolation or its last backup schedule. Without
-            /// this, they are refused with an error for this field. A dry run lists these losses.
+            /// Confirms new labels with which it loses its last firewall rule, an isolation or its last backup schedule; and
+            /// a first card in the LAN, which its rules do not cover. Without this, they are refused with an error for this field.
+            /// A dry run lists these losses.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub confirm_losses: bool,
         }
@@ -132,10 +133,10 @@ impl From<ExpiryChange> for String {
     }
 }
 
-/// A protection that a VM loses with its labels.
+/// A protection that a VM loses by a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
-    /// `rules`, `isolation` or `backups`.
+    /// `rules`, `isolation`, `lan` or `backups`.
     pub of: String,
     /// What follows from it, for people.
     pub text: String,
@@ -144,6 +145,7 @@ pub struct Loss {
 impl Loss {
     pub const RULES: &str = "rules";
     pub const ISOLATION: &str = "isolation";
+    pub const LAN: &str = "lan";
     pub const BACKUPS: &str = "backups";
     /// The field of [`VmUpdate`] that a refusal names.
     pub const CONFIRMATION: &str = "confirm_losses";

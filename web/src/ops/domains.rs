@@ -99,7 +99,8 @@ pub(crate) async fn release(
         }
         planned => planned.map_err(failure_of(&vm))?,
     };
-    changes.extend(super::firewall::losses(app, &vm.name, &vm.spec, &Default::default(), false).await?);
+    let lost = super::firewall::losses(app, &vm.name, &vm.spec, &Default::default(), false).await?;
+    changes.extend(lost.into_iter().map(|loss| loss.text));
     changes.extend((!vm.spec.outside.is_all()).then(|| format!("--outside {} no longer limits it", vm.spec.outside)));
     let done = if dry_run {
         Done::unchanged(&app.consensus, vm)

@@ -158,23 +158,14 @@ pub(crate) async fn losses(
     app: &App,
     name: impl std::fmt::Display,
     before: &VmSpec,
-    labels: &Labels,
+    after: &Labels,
     is_in_lan: bool,
-) -> Result<Vec<String>, Failure> {
-    let joins_lan = is_in_lan && before.hardware.bridges.is_empty();
-    if before.labels == *labels && !joins_lan {
+) -> Result<Vec<Loss>, Failure> {
+    let (joins_lan, before) = (is_in_lan && before.hardware.bridges.is_empty(), &before.labels);
+    if before == after && !joins_lan {
         return Ok(Vec::new());
     }
     let rules = app.consensus.read(|view| view.net_rules()).await?;
-    let mut found = Vec::from_iter(lost_rules(&rules, &name, &before.labels, labels).into_iter().map(|loss| loss.text));
-    if joins_lan && rules.iter().any(|rule| rule.guards(labels)) {
-        found.push(format!("the firewall rules of {name} do not cover its card in the LAN"));
-    }
-    Ok(found)
-}
-
-/// What the VM `name` loses of the firewall if its labels change.
-pub(super) fn lost_rules(rules: &[Rule], name: impl std::fmt::Display, before: &Labels, after: &Labels) -> Vec<Loss> {
     let closes = |labels| rules.iter().any(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels));
     let mut found = Vec::new();
     if closes(before) && !closes(after) {
@@ -187,5 +178,9 @@ pub(super) fn lost_rules(rules: &[Rule], name: impl std::fmt::Display, before: &
             found.push(Loss { of: Loss::ISOLATION.to_owned(), text });
         }
     }
-    found
+    if joins_lan && rules.iter().any(|rule| rule.guards(before) && rule.guards(after)) {
+        let text = format!("this opens {name} to the LAN, because its firewall rules do not cover a card there");
+        found.push(Loss { of: Loss::LAN.to_owned(), text });
+    }
+    Ok(found)
 }

@@ -5,12 +5,11 @@ use crate::{app::App, problem::Failure};
 use waifud_api::vm::StatedDefaults;
 use waifud_model::{
     change::VmChange,
-    cloud_init::Datasource,
     hardware::{Baseline, CpuModel, Hardware},
     level,
     node::{Arch, Platform},
     template::ImageFormat,
-    vm::{Vm, VmSpec},
+    vm::Vm,
 };
 
 /// Gives a VM on this node the CPU and the machine type that all nodes have, unless others were requested.
@@ -39,11 +38,6 @@ pub(super) fn equip(hardware: &mut Hardware, feature_level: u32, stated: StatedD
     }
 }
 
-/// With the datasource `ec2`, a guest gets neither the agent nor the script that bring new memory online.
-pub(super) fn suits_virtio_mem(spec: &VmSpec) -> bool {
-    spec.hardware.os.is_other() && spec.cloud_init.datasource != Datasource::Ec2
-}
-
 /// Adds both kinds of defaults to the change of an existing VM.
 pub(super) async fn upgrade(app: &App, vm: &Vm, change: &mut VmChange) -> Result<(), Failure> {
     let image = vm.spec.image.clone();
@@ -62,7 +56,9 @@ pub(super) async fn upgrade(app: &App, vm: &Vm, change: &mut VmChange) -> Result
     change.machine.get_or_insert(new.machine);
     change.multiqueue.get_or_insert(true);
     change.generation_id.get_or_insert(true);
-    if app.consensus.check_level(level::FIFTH).is_ok() && suits_virtio_mem(&vm.spec) {
+    if app.consensus.check_level(level::FIFTH).is_ok()
+        && vm.spec.hardware.os.suits_virtio_mem(vm.spec.cloud_init.datasource)
+    {
         change.virtio_mem.get_or_insert(true);
     }
     // An installed or imported system may be Windows without saying so.

@@ -156,6 +156,9 @@ fn described(all: &[Smaller], now: Timestamp) -> Vec<(String, String)> {
         own.sort_by_key(|one| (!one.is_crowded, std::cmp::Reverse(one.cost)));
         let first = own.first()?;
         let cost: usize = own.iter().filter_map(|one| one.cost).sum();
+        if own.iter().all(|one| one.cost == Some(0) && !one.is_crowded) {
+            return None;
+        }
         let least = if own.iter().any(|one| one.cost.is_none()) { "at least " } else { "" };
         let names: Vec<_> =
             own.iter().take(NAMED).map(|one| one.name().replace("--cluster", "the cluster's state")).collect();

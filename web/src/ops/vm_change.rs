@@ -4,7 +4,7 @@
 //! A dry run asks the rule that decides about the command, and checks nothing itself. The outcome can only differ if
 //! other requests change something in between.
 
-use super::{hardware, label_losses, platform, vm_create::image_of, windows};
+use super::{hardware, lost_protection, platform, vm_create::image_of, windows};
 use crate::{
     app::App,
     caller::Caller,
@@ -229,9 +229,8 @@ pub(crate) async fn losses(app: &App, scope: &Scope, name: VmRef, update: &VmUpd
     // The update itself reports a missing VM, and wrong labels.
     let Ok((vm, _)) = find(app, scope, name).await? else { return Ok(Vec::new()) };
     let Ok(labels) = update.labels.applied(&vm.spec.labels) else { return Ok(Vec::new()) };
-    let is_in_lan = update.bridges.as_ref().is_some_and(|bridges| !bridges.is_empty());
-    let mut found = super::firewall::losses(app, &vm.name, &vm.spec, &labels, is_in_lan).await?;
-    found.extend(label_losses::of_backups(app, &vm, &labels).await?.map(|loss| loss.text));
+    let lost = lost_protection::all(app, &vm, &labels, lost_protection::is_in_lan(update)).await?;
+    let mut found = Vec::from_iter(lost.into_iter().map(|loss| loss.text));
     if update.disks.values().any(Option::is_none)
         && let Some(pool) = pool_without_room(app, &vm).await?
     {
@@ -293,12 +292,13 @@ pub(crate) async fn preview_update(
 ) -> Result<VmUpdatePreview, Failure> {
     let scope = &caller.scope;
     let (upgrades, expires) = (update.upgrade_hardware, update.expires);
+    let is_in_lan = lost_protection::is_in_lan(&update);
     let mut change = resolved(app, scope, update).await?;
     let (vm, node) = find(app, scope, name).await?.map_err(ControlError::Missing)?;
     complete(app, scope, &mut change, &vm, upgrades).await?;
     change.expiry = super::vm_expiry::changed(app, &vm, expires)?;
     let labels = change.labels.applied(&vm.spec.labels).unwrap_or_else(|_| vm.spec.labels.clone());
-    let losses = label_losses::all(app, &vm, &labels).await?;
+    let losses = lost_protection::all(app, &vm, &labels, is_in_lan).await?;
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();
     let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));

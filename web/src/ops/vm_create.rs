@@ -248,7 +248,10 @@ async fn decide(
     let hardware = &mut plan.spec.hardware;
     hardware.lan_dhcp = level >= level::FOURTH && hardware.os.is_other() && version.format != ImageFormat::Iso;
     platform::equip(hardware, level, stated);
-    if level >= level::FIFTH && stated.virtio_mem.is_none() && platform::suits_virtio_mem(&plan.spec) {
+    if level >= level::FIFTH
+        && stated.virtio_mem.is_none()
+        && plan.spec.hardware.os.suits_virtio_mem(plan.spec.cloud_init.datasource)
+    {
         plan.spec.hardware.virtio_mem = true;
     }
     let limits = limits(app, actor).await?;

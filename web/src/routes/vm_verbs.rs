@@ -5,7 +5,7 @@ use crate::{
     auth::roles::VmOperator,
     ops::{
         answer::{tagged, vm_changed, vm_unchanged, warned, with_warning},
-        domains, label_losses, references,
+        domains, lost_protection, references,
         retention::{self, Kinds},
         vm_change,
         vm_power::{self, PowerChange, Powered},
@@ -67,7 +67,7 @@ pub(super) async fn update(
         let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller, name, body, expect).await?;
         tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response())
     } else {
-        label_losses::refuse_unconfirmed(&app, &caller, &name, &body, expect).await?;
+        lost_protection::refuse_unconfirmed(&app, &caller, &name, &body, expect).await?;
         let keeps_labels = body.labels == Default::default();
         let done = vm_change::update(&app, &caller.author(key), name, body, expect).await?;
         let vms = Some(ScheduleTarget::Vm(done.value.id));

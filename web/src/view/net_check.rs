@@ -116,7 +116,7 @@ impl World {
         };
         let to_vm = |vm: &Vm| -> Option<NetCheck> {
             let check = match from {
-                _ if client.is_some_and(|client| !forward.admits(client)) => no("its --from is for other networks"),
+                _ if client.is_some_and(|client| !forward.admits(client)) => no("it admits only other networks"),
                 // Its own node translates the address, even if another host holds it.
                 End::Vm(_) => self.direct(from, &End::Vm(vm.clone().into()), knock)?,
                 _ if matches!(to, End::Address(at) if !self.is_held(*at)) => no("no live host can hold that address"),
@@ -161,7 +161,12 @@ impl World {
         let off = if let End::Vm(vm) = to { self.is_off(vm).filter(|_| check.allowed) } else { None };
         Some(match off {
             Some(off) => NetCheck { note: Some(format!("while it runs, this passes: {}", check.reason)), ..no(off) },
-            None => check,
+            None => match to {
+                End::Vm(vm) if !check.allowed && check.note.is_none() && !vm.spec.hardware.bridges.is_empty() => {
+                    NetCheck { note: Some(format!("rules do not cover the card of {} in the LAN", vm.name)), ..check }
+                }
+                _ => check,
+            },
         })
     }
 

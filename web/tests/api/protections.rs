@@ -1,7 +1,7 @@
 //! No request opens a VM, ends its backups or brings its deletion nearer unless it says so.
 
 use crate::{
-    fixture::{Answer, Cluster, Node, json},
+    fixture::{Answer, Cluster, NOW, Node, json},
     limits::web_vm,
 };
 use expect_test::expect;
@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::{Value, json as value};
 use waifud_api::time::Time;
 use waifud_model::{
-    backup::{Access, BackupCommand},
+    backup::{Access, BackupCommand, Proof},
     command::{Actor, Command},
 };
 
@@ -32,6 +32,15 @@ async fn warnings(node: &Node) -> String {
     let found = report["findings"].as_array().unwrap().iter();
     let found = found.filter(|one| one["topic"] == "open forwards" || one["topic"] == "backup coverage");
     found.map(|one| format!("{}: {}\n", one["verdict"], one["seen"])).collect()
+}
+
+async fn add_target(node: &Node, name: &str) {
+    let access: Access =
+        serde_json::from_value(value!({ "location": format!("/srv/{name}"), "password": "secret" })).unwrap();
+    let (access, repository) = (Box::new(access), name[..1].repeat(64));
+    let target =
+        BackupCommand::SetTarget { name: name.parse().unwrap(), access, repository, rate: None, read_only: false };
+    node.propose_as(Actor::Local { node: node.app.node, uid: 0 }, name, Command::Backup(target)).await;
 }
 
 fn outcome(answer: &Answer) -> String {
@@ -106,10 +115,7 @@ async fn labels_take_no_last_rule_or_schedule_unconfirmed() {
     let cluster = with_db(value!({ "labels": { "app": "db", "env": "prod", "tier": "1" } })).await;
     let node = &cluster.nodes[0];
     node.post(RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80"}]}"#).await;
-    let access: Access = serde_json::from_value(value!({ "location": "/srv/backups", "password": "secret" })).unwrap();
-    let (name, repository) = ("nas".parse().unwrap(), "0".repeat(64));
-    let target = BackupCommand::SetTarget { name, access: Box::new(access), repository, rate: None, read_only: false };
-    node.propose_as(Actor::Local { node: node.app.node, uid: 0 }, "target", Command::Backup(target)).await;
+    add_target(node, "nas").await;
     for labels in [value!({ "env": "prod" }), value!({ "tier": "1" })] {
         let schedule = value!({ "labels": labels, "target": "nas", "every": "1d", "keep": "7d" });
         let set = node.call(json(Method::PUT, "/api/v1/backup-schedules", &schedule.to_string())).await;
@@ -125,11 +131,35 @@ async fn labels_take_no_last_rule_or_schedule_unconfirmed() {
         confirm_losses: this leaves db without its firewall rules, and so open on every port
     "#]]
     .assert_eq(&said);
+    node.offer_bridges(&["br0"]).await;
+    let bridged = patch(node, "", value!({ "bridges": ["br0"] })).await;
+    assert!(outcome(&bridged).starts_with("confirm_losses: this opens db to the LAN"), "{}", bridged.text());
     let labels = value!({ "app": null, "env": null });
     let losses = patch(node, "?dry_run=true", value!({ "labels": labels })).await.json()["losses"].take();
     assert_eq!([&losses[0]["of"], &losses[1]["of"]], ["rules", "backups"]);
     let confirmed = patch(node, "", value!({ "labels": labels, "confirm_losses": true })).await;
     assert_eq!(confirmed.json()["labels"], value!({}));
+}
+
+#[tokio::test]
+async fn backups_in_one_target_hide_no_overdue_other() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    for (name, days, state) in [("cellar", 0, "unproven"), ("far", 3, "overdue")] {
+        add_target(node, name).await;
+        let schedule = value!({ "cluster": true, "target": name, "every": "1d", "keep": "7d" });
+        let set = node.call(json(Method::PUT, "/api/v1/backup-schedules", &schedule.to_string())).await;
+        assert!(set.status.is_success(), "{}", set.text());
+        let at = NOW.0 - days * 86_400_000;
+        let backup = value!({
+            "id": name[..1].repeat(64), "target": name, "node": "n1", "at": at, "order": at, "scheduled": true, "disks": {},
+            "size": 0, "added": 0, "proof": Proof::default(), "deleted": false,
+        });
+        let found = vec![serde_json::from_value(backup).unwrap()];
+        let sync = BackupCommand::Sync { target: name.parse().unwrap(), found, gone: Vec::new() };
+        node.propose_as(Actor::Node(node.app.node), name, Command::Backup(sync)).await;
+        assert_eq!(node.get("/api/v1/backup-status").await.json()[0]["state"], state);
+    }
 }
 
 #[tokio::test]

@@ -42,8 +42,13 @@ impl Context {
         let rules = self.schedules.of_backups(vm);
         let next =
             rules.iter().map(|(to, rule)| rule.next_run(&backup::scheduled_at(backups, to), self.now, zones())).min();
-        let rule = rules.into_values().reduce(Rule::with);
         let own = || backups.iter().filter(|backup| !backup.foreign);
+        // Backups in one target must not hide that those in another one have ended.
+        let is_behind = rules.iter().any(|(to, rule)| {
+            let newest = backup::newest(own().filter(|backup| backup.target == *to));
+            newest.is_some_and(|newest| rule.is_overdue(newest.at, self.now, zones()))
+        });
+        let rule = rules.into_values().reduce(Rule::with);
         let newest = backup::newest(backups).map(|newest| shown(newest.clone(), vm));
         let doubtful = backups.iter().filter(|backup| backup.foreign || !backup.is_usable());
         let doubtful: Vec<_> = doubtful.map(|backup| shown(backup.clone(), vm)).collect();
@@ -51,6 +56,7 @@ impl Context {
         let node = vm.and_then(|vm| self.nodes.get(&vm.node));
         let left_out = vm.zip(node).map(|(vm, node)| node.host.not_backed_up(&vm.spec)).unwrap_or_default();
         let best = if left_out.is_empty() { Coverage::Ok } else { Coverage::Partial };
+        let best = if is_behind { Coverage::Overdue } else { best };
         BackupStatus {
             vm: vm.map(|vm| vm.name.clone()),
             node: node.map(|node| node.name.clone()),

@@ -1,6 +1,7 @@
 //! What a guest's operating system expects of its hardware.
 
 use super::devices::{DeviceError, parse};
+use crate::cloud_init::Datasource;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
@@ -18,6 +19,12 @@ impl GuestOs {
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_other(&self) -> bool {
         matches!(self, Self::Other)
+    }
+
+    /// Whether a new VM gets virtio-mem. With the datasource `ec2`, a guest has neither the agent nor the script that bring new
+    /// memory online.
+    pub fn suits_virtio_mem(self, datasource: Datasource) -> bool {
+        self.is_other() && datasource != Datasource::Ec2
     }
 }
 

@@ -59,6 +59,13 @@ pub(in crate::state) fn was_deleted(view: View<'_>, vm: VmId) -> Result<bool, Re
     Ok(events(view, vm)?.iter().any(|event| DELETIONS.contains(&event.command.as_str())))
 }
 
+/// See [`View::was_deleted_for_good`].
+pub(in crate::state) fn was_deleted_for_good(view: View<'_>, vm: VmId) -> Result<bool, ReadError> {
+    let is_it =
+        |event: &Event| event.command == "delete_vm" && event.changes.iter().any(|change| change.field == "now");
+    Ok(view.vm(vm)?.is_none() && events(view, vm)?.iter().any(is_it))
+}
+
 /// See [`View::was_disk_removed`]. Events do not contain the generation that they resulted in, so it is counted back
 /// from the current one.
 pub(in crate::state) fn was_removed(

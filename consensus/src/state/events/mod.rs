@@ -13,7 +13,7 @@ mod images;
 mod visibility;
 mod writer;
 
-pub(super) use disks::{was_deleted, was_removed, was_used};
+pub(super) use disks::{was_deleted, was_deleted_for_good, was_removed, was_used};
 pub use find::{ByActor, BySubject, EventQuery};
 pub(super) use find::{before, commands, find, forgotten, named, newest};
 pub(super) use images::deleted_versions;

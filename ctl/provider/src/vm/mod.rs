@@ -199,7 +199,7 @@ async fn changed_fields(job: &Job, prior: &Object, config: &Object) -> Result<BT
     let name = &vm.name;
     let config = &values::without_drift(&vm, prior, config, config);
     let mut document = trial(config)?;
-    let mut changed = BTreeSet::new();
+    let mut changed = values::overtaken(&vm, prior, config);
     if config["name"] != prior["name"] {
         changed.insert("name".to_owned());
         if is_known(&config["name"]) && named(job, &document.name).await?.is_some_and(|other| other.id != vm.id) {
@@ -245,13 +245,13 @@ async fn changed_fields(job: &Job, prior: &Object, config: &Object) -> Result<BT
     Ok(changed)
 }
 
-/// A warning would not stop an apply that nobody watches.
+/// A warning would not stop an apply that runs unattended.
 fn refuse_losses(change: &managed::Change, config: &Object) -> Result<()> {
     let losses = Vec::from_iter(change.losses()).join("; ");
     if losses.is_empty() || config["confirm_losses"] == true {
         return Ok(());
     }
-    Err(Error::usage(format!("labels: {losses}\nTo accept that, add confirm_losses = true for this apply.")))
+    Err(Error::usage(format!("{losses}\nTo accept that, add confirm_losses = true for this apply.")))
 }
 
 /// A conflict is with the VM itself, such as a disk that would shrink, so no other resource resolves it.

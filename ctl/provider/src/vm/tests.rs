@@ -98,6 +98,17 @@ fn plan_is_empty_without_changed_fields() {
 }
 
 #[test]
+fn second_plan_agrees_with_the_first() {
+    let first = plan(json!({ "user_data": unknown(), "wait_for": "ip" }), &[]);
+    assert_eq!(first, json!({ "user_data": unknown() }));
+
+    let (prior, wanted, mut vm) = (imported(), config::<Vm>(json!({ "disk": "2G", "memory": "1024M" })), web());
+    assert!(overtaken(&vm, &prior, &wanted).is_empty());
+    vm.disk = ByteSize::gib(2);
+    assert_eq!(Vec::from_iter(overtaken(&vm, &prior, &wanted)), ["disk"]);
+}
+
+#[test]
 fn change_keeps_the_id_and_the_addresses() {
     assert_eq!(
         plan(json!({ "name": "shop", "cpus": 4, "node": "n1" }), &["name", "cpus"]),

@@ -65,7 +65,7 @@ pub(super) fn attributes() -> Vec<Attribute> {
         Attribute::field(
             OPTIONS[3],
             BOOL,
-            "Whether new `labels` may take its last firewall rule, an isolation or its last backup schedule.",
+            "Whether `labels` may take its last firewall rule, an isolation or its last backup schedule; and `bridges` open it to the LAN.",
         ),
         Attribute::result("id", STRING, "The identity of its guest, which a restore keeps."),
         Attribute::result("vm_id", STRING, "Its id in the API, which a restore changes."),
@@ -206,6 +206,14 @@ pub(super) fn without_drift(vm: &Vm, prior: &Object, planned: &Object, config: &
     config
 }
 
+/// The configured fields that others have changed since the refresh. They stay in a saved plan, also if the VM has their value now.
+pub(super) fn overtaken(vm: &Vm, prior: &Object, config: &Object) -> BTreeSet<String> {
+    let now = state(vm, prior);
+    let names = FIELDS.iter().map(|field| &field.name).filter(|name| !PLACES.contains(&name.as_str()));
+    let is_configured = |name: &&String| !config[*name].is_null() && config[*name] != prior[*name];
+    names.filter(is_configured).filter(|name| now[*name] != prior[*name]).cloned().collect()
+}
+
 /// The planned state of a new VM.
 pub(super) fn planned_creation(config: &Object) -> Object {
     config.iter().map(|(name, value)| (name.clone(), if value.is_null() { unknown() } else { value.clone() })).collect()
@@ -224,9 +232,9 @@ pub(super) fn planned_change(prior: &Object, config: &Object, mut changed: BTree
     let mut planned = prior.clone();
     for (name, value) in &mut planned {
         let wanted = &config[name];
-        let is_due = changed.contains(name) || (OPTIONS.contains(&name.as_str()) && !changed.is_empty());
-        // A state lacks the attributes of a newer provider until its next refresh.
-        if !wanted.is_null() && (is_due || value.is_null() || !is_known(wanted)) {
+        // A state lacks the attributes of a newer provider until its next refresh. Otherwise the options stay as they are: an apply
+        // reads them from the configuration, and its own plan must agree with the first one, also if nothing is left to change.
+        if !wanted.is_null() && (changed.contains(name) || value.is_null() || !is_known(wanted)) {
             value.clone_from(wanted);
         } else if wanted.is_null() && followers.contains(&name.as_str()) {
             *value = unknown();

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 /// The kernel writes a table in parts, and may skip a row while other sockets close.
 const ATTEMPTS: usize = 3;
-/// The state of an open connection. A socket that its program has closed may be listed as root's, whoever had it.
+/// The state of an open connection. A socket that its program has closed may be listed as root's, even if another user had it.
 const ESTABLISHED: &str = "01";
 
 /// Accepts a connection from the user of this process. The error says why another one is refused.

@@ -16,7 +16,7 @@ use waifud_model::firewall::{Server, ServerKind};
 
 /// Everything that an administrator can set.
 fn access() -> Access {
-    let closed = ["10.0.0.0/8", "100.64.0.0/10", "203.0.113.64/26"].map(|net| net.parse().unwrap());
+    let closed = ["10.0.0.0/8", "203.0.113.64/26"].map(|net| net.parse().unwrap());
     Access { closed: closed.to_vec(), tailscale: true, ..Access::default() }
 }
 
@@ -254,9 +254,9 @@ fn inside() {
     assert!(!connects("guest", "203.0.113.3", 22), "another node");
     assert!(!connects("guest", "203.0.113.70", 80), "a closed network");
 
-    assert!(connects("tailnet", "10.77.3.2", 80), "the tailnet to a guest, which answers into a closed network");
+    assert!(connects("tailnet", "10.77.3.2", 80), "the tailnet to a guest, which answers");
     assert_eq!(guest.wait_for("from"), "from 100.64.0.9 large");
-    assert!(!connects("guest", "100.64.0.9", 80), "a guest to the closed tailnet");
+    assert!(!connects("guest", "100.64.0.9", 80), "a guest to the tailnet");
 
     assert!(connects("guest", "192.168.10.2", 80), "a friend");
     assert_eq!(outside.wait_for("from"), "from 10.77.3.2 large", "under the guest's own address");

@@ -13,6 +13,8 @@ use crate::{
     host::layout::{ClusterDir, Layout},
 };
 use std::{
+    cmp::Reverse,
+    collections::BTreeSet,
     net::SocketAddr,
     path::{Path, PathBuf},
     time::SystemTime,
@@ -25,9 +27,10 @@ use waifud_consensus::{
 };
 use waifud_gossip::identity::{Ca, Identity, IdentityDir, NodeKey};
 use waifud_model::{
-    command::Command,
+    command::{Actor, Command},
     name::{NodeName, PoolName},
     node::Node,
+    token::ApiToken,
 };
 use waifud_storage::volumes::{Pools, VolumeError};
 
@@ -123,8 +126,20 @@ impl Restore {
         Ok(kept)
     }
 
-    /// Records this machine's key and address. Later, an address changes only on the word of other members, and there may be none.
-    fn first_commands(&self, address: SocketAddr) -> Vec<Command> {
+    /// The backup's tokens that this machine knows to be revoked, the newest first. Only a later state of the same history proves that.
+    pub fn revoked(&self) -> Vec<&ApiToken> {
+        let is_later = |present: &&StateCopy| {
+            present.history == self.backup.history && present.applied.index >= self.backup.applied.index
+        };
+        let Some(present) = self.replica.copy.as_ref().ok().filter(is_later) else { return Vec::new() };
+        let valid = BTreeSet::from_iter(present.tokens.iter().map(|token| token.id));
+        let mut revoked = Vec::from_iter(self.backup.tokens.iter().filter(|token| !valid.contains(&token.id)));
+        revoked.sort_by_key(|token| Reverse(token.created_at));
+        revoked
+    }
+
+    /// Records this machine's key and address, and revokes those tokens again. Later, an address changes only on the word of other members, and there may be none.
+    fn first_commands(&self, address: SocketAddr) -> Vec<(Actor, Command)> {
         let moved = |node: &Node, advertise| Command::UpdateNode {
             node: node.id,
             advertise,
@@ -141,7 +156,11 @@ impl Restore {
             first.extend(holder.map(|holder| moved(holder, parked(address))));
             first.push(moved(&self.node, address));
         }
-        first
+        let node = self.node.id;
+        // A token takes its sessions along, so those come first.
+        let revoke = |token: &ApiToken| (Actor::Local { node, uid: 0 }, Command::RevokeApiToken(token.id));
+        let first = first.into_iter().map(|command| (Actor::Node(node), command));
+        first.chain(self.revoked().into_iter().map(revoke)).collect()
     }
 }
 

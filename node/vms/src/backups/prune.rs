@@ -205,6 +205,12 @@ impl Backups {
                     task.log("waiting for other users of the target");
                     task.cancellable(tokio::time::sleep(LOCKED_AGAIN)).await?;
                 }
+                Err(error @ Error::Repository(BackupError::Damaged(_))) => {
+                    if let Err(error) = self.mark_incomplete(task, target).await {
+                        task.log(format!("could not mark the backups that lack data: {}", chain(&error)));
+                    }
+                    return Err(error);
+                }
                 pruned => {
                     let pruned = pruned?;
                     tracing::info!(target = %target.name, freed = pruned.freed, "pruned a backup target");
@@ -213,6 +219,24 @@ impl Backups {
                 }
             }
         }
+    }
+
+    /// Keeps restores from choosing the backups whose data the target has lost.
+    async fn mark_incomplete(&self, task: &Task, target: &Target) -> Result<()> {
+        let repository = self.repository(target).await?;
+        let incomplete = controlled(task, None, move |control| repository.incomplete_backups(control)).await?;
+        let incomplete: BTreeSet<Sha256> = incomplete.iter().filter_map(|stored| stored.id.parse().ok()).collect();
+        let mut listed = self.listed(target).await?;
+        listed.retain(|backup| backup.is_usable() && incomplete.contains(&backup.id));
+        for backup in &listed {
+            let damage = Damage::Broken("the target has lost some of its data".to_owned());
+            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(damage))).await?;
+        }
+        if let Some(last) = listed.last() {
+            let why = format!("the target has lost data of {} backups", listed.len());
+            self.notify("is damaged", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
+        }
+        Ok(())
     }
 
     pub(super) async fn listed(&self, target: &Target) -> Result<Vec<Backup>> {

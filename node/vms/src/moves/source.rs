@@ -31,6 +31,9 @@ const TARGET_AWAY_FOR: Duration = Duration::from_mins(5);
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
+/// How long a guest may take to shut down before its move is undone: as long as `waifuctl stop` waits.
+const STOPS_WITHIN: Duration = Duration::from_mins(5);
+
 /// How often to look whether the guest has shut down.
 const STOPPED_AGAIN: Duration = Duration::from_millis(250);
 
@@ -41,6 +44,8 @@ pub(crate) struct Run {
     pub(crate) outgoing: Option<Outgoing>,
     /// Since when the target cannot be reached.
     pub(crate) away_since: Option<Instant>,
+    /// Since when the move waits for the guest to shut down.
+    stopping_since: Option<Instant>,
     /// The state of a guest that was on here when its move had failed. Only the record of that is left to do.
     stays: Option<DomainState>,
 }
@@ -92,7 +97,7 @@ impl Migrator {
         };
         let has_left = note.as_ref().is_some_and(|note| note.has_left);
         let attempt = MoveAttempt { is_interrupted: note.is_some(), has_left, ..MoveAttempt::default() };
-        let mut run = Run { job, attempt, outgoing: None, away_since: None, stays: None };
+        let mut run = Run { job, attempt, outgoing: None, away_since: None, stopping_since: None, stays: None };
         while let Some((record, migration)) = self.current(vm, id).await? {
             if let Err(error) = self.step(&mut run, &record, &migration).await {
                 task.log(chain(&error));
@@ -144,6 +149,14 @@ impl Migrator {
         match step {
             MoveStep::Copy => return self.copy(run, vm, migration).await,
             MoveStep::AskTarget => run.attempt.target = self.ask_target(vm.id, migration, run).await,
+            MoveStep::Wait
+                if migration.mode == Mode::Restart
+                    && migration.by.is_some()
+                    && run.stopping_since.get_or_insert_with(Instant::now).elapsed() > STOPS_WITHIN =>
+            {
+                let why = "its guest did not shut down; to cut its power, stop it with --force before you move it";
+                run.attempt.failure = Some(why.to_owned());
+            }
             MoveStep::Wait => sleep(if answer == TargetGuest::Silent { AGAIN } else { STOPPED_AGAIN }).await,
             MoveStep::Advance(phase) => return self.switch(run, vm, migration, phase).await,
             MoveStep::Undo(mut why) => {

@@ -91,7 +91,7 @@ pub async fn maintain_heartbeat(consensus: Handle, periodic: Periodic) {
     work.await;
 }
 
-/// Records that this node is stopped on purpose, so that nobody is told that it is down while no VM should run on it.
+/// Records that this node is stopped on purpose, so that no alert reports it as down while no VM should run on it.
 pub async fn take_leave(consensus: &Handle, me: NodeId) -> Result<(), RoundError> {
     if consensus.check_level(level::THIRD).is_err() || !consensus.read(|view| view.notify()).await?.reaches_anyone() {
         return Ok(());

@@ -73,6 +73,19 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     ctl(&cluster, "backup restore db --as whole -N n2")?;
     check_content(&cluster, &targets, 2, "whole").await?;
 
+    // The prune finds that a file is missing, although no check has read the backup.
+    let lossy = targets.text("lossy");
+    add_target(&cluster, &targets, "lossy", &lossy)?;
+    ctl(&cluster, "backup create db --target lossy")?;
+    let unchecked = newest(&cluster).await?;
+    fs::remove_file(largest_pack(&cluster, &lossy)?)?;
+    refused(&cluster, "backup target prune lossy", "lack data")?;
+    wait("the mark", async || {
+        listed(&cluster, 1).await.ok()?.into_iter().find(|backup| backup.id == unchecked.id)?.damage
+    })
+    .await?;
+    ctl(&cluster, "backup target remove lossy --yes")?;
+
     let rest = targets.rest(cluster.host(3), true)?;
     add_target(&cluster, &targets, "vault", &rest)?;
     refused(&cluster, &format!("backup target add again {rest}"), "give its password or its recovery sheet")?;

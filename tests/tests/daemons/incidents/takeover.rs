@@ -180,7 +180,7 @@ async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
         ensure!(printed.contains(words), "{words}: {printed}");
     }
     ensure!(printed.contains("It has 3 VMs, 1 token, and"), "{printed}");
-    ensure!(printed.contains(&format!("revoked tokens that are valid again: {token}")), "{printed}");
+    ensure!(printed.contains(&format!("tokens that stay revoked: {token}")), "{printed}");
     obey(&mut cluster, 1, &printed, "start it: ")?;
     for at in [2, 3] {
         let rejoined = obey(&mut cluster, at, &printed, "that is left: ")?;
@@ -189,6 +189,7 @@ async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
     for at in 1..=3 {
         works(&cluster, at, 3, 3).await?;
     }
+    ensure!(cluster.client(2).api_tokens().await?.value.is_empty(), "the revoked token has returned");
 
     // A damaged replica, then a missing one.
     let raft = cluster.host(3).path(DATA).join("cluster/raft");

@@ -35,7 +35,7 @@ async fn hosts_and_storage_are_closed_as_the_check_says() -> Result<()> {
     expect(&mut shells[1], "late", "192.0.2.4 2049", true)?;
     shells[0].run("((echo open; sleep 9000) | nc 192.0.2.4 2049 > /heard &)")?;
     becomes("the connection", true, || shells[0].run("cat /heard").is_ok_and(|done| done.output == "open"))?;
-    // In the lab's host only. Its pool is then on that server, as far as it can tell.
+    // In the lab's host only. Its pool then seems to be on that server.
     let fstab = "echo '192.0.2.4:/n1 / nfs defaults' > /run/fstab; mount --bind /run/fstab /etc/fstab";
     cluster.host(1).exec("sh", ["-ec", fstab])?;
     let is_listed = |list: &String| list.trim_end().ends_with("\tearly");

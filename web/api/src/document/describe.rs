@@ -51,9 +51,7 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
         document.generation_id = other(hardware.generation_id, &true);
     }
     if feature_level >= level::FIFTH {
-        // Only some new VMs get it by default.
-        let is_usual = hardware.os.is_other() && vm.datasource != waifud_model::cloud_init::Datasource::Ec2;
-        document.virtio_mem = other(hardware.virtio_mem, &is_usual);
+        document.virtio_mem = other(hardware.virtio_mem, &hardware.os.suits_virtio_mem(vm.datasource));
     }
     // Otherwise a new VM would get what Windows needs.
     let is_for_windows = |known: &Template| {

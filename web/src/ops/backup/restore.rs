@@ -294,7 +294,8 @@ pub(crate) async fn plan(
             notes.push(format!(
                 "{renamed} keeps the snapshots; {power}its labels, forwards and schedules go to the restored VM"
             ));
-            notes.extend(crate::ops::firewall::losses(app, &renamed, &old.spec, &Default::default(), false).await?);
+            let lost = crate::ops::firewall::losses(app, &renamed, &old.spec, &Default::default(), false).await?;
+            notes.extend(lost.into_iter().map(|loss| loss.text));
         }
         notes.extend(old.expiry.map(|_| format!("{renamed} still expires, but the restored VM does not")));
     }

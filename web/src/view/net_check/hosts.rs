@@ -78,7 +78,9 @@ impl World {
         if knock != Knock::Ping && borders.other_nodes.contains(&address) {
             return no(format!("{address} is a node's, whose own ports are closed to VMs"));
         }
-        check
+        let is_opened = borders.no_masquerade.iter().any(|network| network.contains(&address));
+        let may_be_closed = network::TAILNET.contains(&address) && !is_opened;
+        provided(check, may_be_closed.then(|| format!("{address} is not in the tailnet of its node")))
     }
 
     /// Whether the hosts let a machine connect to a VM's own address, and on which condition.
@@ -93,10 +95,9 @@ impl World {
         // The node of its subnet passes packets on.
         let ways = self.nodes.iter().filter(|node| node.id == vm.node || node.subnet.contains(&vm.ip));
         let ways = Vec::from_iter(ways.filter_map(|node| self.observed.seen(node.id)?.borders.as_ref()));
-        let is_of_tailnet = address.octets()[0] == 100 && (64..128).contains(&address.octets()[1]);
         if ways.iter().flat_map(|borders| &borders.no_masquerade).any(|network| network.contains(&address)) {
             Ok(Some(route))
-        } else if is_of_tailnet && ways.iter().any(|borders| borders.tailscale) {
+        } else if network::TAILNET.contains(&address) && ways.iter().any(|borders| borders.tailscale) {
             Ok(Some("the tailnet has approved the VM's route, and allows it".to_owned()))
         } else if self.borders(vm).is_none() {
             Ok(Some(format!("{route}, and is in [network] no_masquerade")))

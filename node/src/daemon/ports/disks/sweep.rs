@@ -58,9 +58,13 @@ impl NodeDisks {
         for departure in &jobs.expendable_copies().await? {
             let full = self.full_pools().await?;
             let disks = if full.is_empty() { Vec::new() } else { jobs.pools.departed_disks(departure).await? };
-            if self.left(departure.run_time, run_time).is_zero() || disks.iter().any(|disk| full.contains(&disk.pool)) {
+            let vm = departure.vm;
+            // Its owner has erased the disks, so an older state could not bring the VM back either.
+            let is_requested = self.unused_disks.consensus.read(move |view| view.was_deleted_for_good(vm)).await?;
+            let is_in_the_way = disks.iter().any(|disk| full.contains(&disk.pool));
+            if is_requested || is_in_the_way || self.left(departure.run_time, run_time).is_zero() {
                 jobs.pools.purge_departed(departure).await?;
-                tracing::info!(vm = %departure.vm, "deleted the copy that a move had left behind");
+                tracing::info!(%vm, "deleted the copy that a move had left behind");
             }
         }
         Ok(jobs.pools.mend_departures().await?)

@@ -179,7 +179,7 @@ fn memory(vm: &Vm, live: &Live, found: &mut Found) {
         } else {
             at_start(format!("the guest was started with room for {}; --memory-max sets how much", now.most))
         };
-        found.add(Waiting::Memory, "memory", now.current, wanted, way);
+        found.add(Waiting::Memory, "memory", exact(now.current), exact(wanted), way);
     }
     // A lower maximum than the guest has matters only if the record sets one explicitly.
     let room = vm.spec.memory_promised();
@@ -188,15 +188,22 @@ fn memory(vm: &Vm, live: &Live, found: &mut Found) {
         Some(_) => (room..room + MEMORY_BLOCK).contains(&now.most),
         None => room == now.most,
     };
-    if !has_room && wanted <= now.most && matters {
+    // Without headroom, the maximum only repeats the memory.
+    if !has_room && matters && (wanted <= now.most || now.current < now.most) {
         found.add(
             Waiting::Memory,
             "memory_max",
-            now.most,
-            room,
+            exact(now.most),
+            exact(room),
             at_start("the guest's maximum memory is set when it starts"),
         );
     }
+}
+
+/// Clients send this text to take a change back, so it must not be rounded.
+fn exact(size: ByteSize) -> String {
+    let usual = size.to_string();
+    if usual.parse().ok() == Some(size) { usual } else { format!("{} MiB", size.as_bytes() >> 20) }
 }
 
 fn disks(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {

@@ -156,10 +156,11 @@ impl GuestTimeouts {
         let named = vm.grace.map(|seconds| Duration::from_secs(seconds.into()));
         // The record keeps the grace period of a reboot that is over, which must not hurry later work.
         let is_requested = !vm.is_released() && (vm.desired == Desired::Stopped || domain.booted.reboots < vm.reboots);
-        let is_moving = vm.power() != vm.desired;
+        // A move that a person has begun is undone instead. A node that is being emptied cannot keep the VM.
+        let is_evacuated = vm.power() != vm.desired && vm.moves.current.as_ref().is_some_and(|of| of.by.is_none());
         if is_requested && named.is_some() {
             named
-        } else if vm.is_released() || is_moving || domain.booted.disk_life < vm.disk_life {
+        } else if vm.is_released() || is_evacuated || domain.booted.disk_life < vm.disk_life {
             named.max(Some(self.grace))
         } else {
             None

@@ -40,6 +40,9 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
     if user.ledger.live().contains(&id) && user.rng.permille(300) {
         user.move_where_it_cannot_start(id)?;
     }
+    if user.ledger.live().contains(&id) && user.rng.permille(200) {
+        user.move_a_guest_that_stays_on(id)?;
+    }
     Ok(())
 }
 
@@ -56,6 +59,23 @@ impl User {
         self.settle(id)?;
         self.cluster.hosts[to].hypervisor.faults.heal();
         ensure!(self.vm(id)?.host == from, "VM {id} has not returned from a node where it cannot start");
+        Ok(())
+    }
+
+    /// The move must fail, and not cut the guest's power.
+    fn move_a_guest_that_stays_on(&mut self, id: VmId) -> Result<()> {
+        self.insist(&format!("POST vms/{id}/start"), &Null)?;
+        self.settle(id)?;
+        let from = self.vm(id)?.host;
+        self.cluster.hosts[from].hypervisor.ignore_shutdown(id);
+        self.vm(id)?.is_moving = true;
+        self.insist(&format!("POST vms/{id}/migrate?to=n{}&restart=true", (from + 1) % 3 + 1), &Null)?;
+        for _ in 0..70 {
+            self.cluster.run_for(Duration::from_secs(5));
+            ensure!(self.cluster.hosts[from].hypervisor.active().contains(&id), "the guest of {id} was forced off");
+        }
+        self.settle(id)?;
+        self.cluster.hosts[from].hypervisor.heed_shutdowns();
         Ok(())
     }
 

@@ -217,19 +217,19 @@ fn lose_a_cordoned_node(user: &mut User) -> Result<()> {
     };
     user.cluster.tally.steps += 1;
     let subject = format!("waifud: node n{} does not answer", at + 1);
-    let told = |user: &User| {
+    let alerts = |user: &User| {
         let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
         sent.filter(|notice| notice.subject == subject).count()
     };
     // Until the alert of an earlier loss is over.
-    if told(user) > 0 {
+    if alerts(user) > 0 {
         user.cluster.run_for(Duration::from_mins(6));
     }
-    let before = told(user);
+    let before = alerts(user);
     user.insist(&format!("POST nodes/n{}/cordon", at + 1), &Null)?;
     user.cluster.daemons[at] = None;
     user.cluster.run_for(Duration::from_mins(3));
-    ensure!(told(user) == before + 1, "{} messages tell of a cordoned node's loss", told(user) - before);
+    ensure!(alerts(user) == before + 1, "{} messages report a cordoned node's loss", alerts(user) - before);
     boot(user, at)?;
     user.end_faults()?;
     user.insist(&format!("POST nodes/n{}/uncordon", at + 1), &Null).map(drop)

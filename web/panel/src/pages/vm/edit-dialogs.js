@@ -1,7 +1,7 @@
 // The dialogs that resize a VM, and edit its settings and its expiry. They send only the fields that the user has changed.
 
 import { canFailOver } from "../../actions/failover.js";
-import { unlessLosing } from "../../actions/label-losses.js";
+import { unlessLosing } from "../../actions/losses.js";
 import { changeVm, power } from "../../actions/vms.js";
 import { read } from "../../api/client.js";
 import { EXPIRES, expiryText } from "../../logic/expiry.js";

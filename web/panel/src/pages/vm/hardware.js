@@ -1,5 +1,6 @@
 // The hardware of a VM: disks, the CD drive, network cards, and the machine.
 import { exportDisk } from "../../actions/export-disk.js";
+import { unlessLosing } from "../../actions/losses.js";
 import { changeVm } from "../../actions/vms.js";
 import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
@@ -197,7 +198,14 @@ function addCard(vm) {
         { name: "vlans", label: "VLANs", hint, split: vlansOn(["the bridge"]) },
       ],
       submit: "Add the card",
-      run: ({ bridge, vlans }) => changeVm(vm, withCards(vm, [...cardsOf(vm), { bridge, vlans }])),
+      run({ bridge, vlans }) {
+        const patch = withCards(vm, [...cardsOf(vm), { bridge, vlans }]);
+        return unlessLosing(
+          [vm],
+          () => patch,
+          (confirmation) => changeVm(vm, { ...patch, ...confirmation(vm) }),
+        );
+      },
     },
     bridges.length ? "" : `${vm.node} offers no bridge. To make one, see ${BRIDGE_MANUAL} on that node.`,
   );

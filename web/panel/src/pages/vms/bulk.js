@@ -1,5 +1,5 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
-import { unlessLosing } from "../../actions/label-losses.js";
+import { unlessLosing } from "../../actions/losses.js";
 import { changeVm, confirmed, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
 import { read, send } from "../../api/client.js";
 import { count } from "../../logic/format.js";

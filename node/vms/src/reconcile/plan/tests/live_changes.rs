@@ -77,6 +77,9 @@ fn plan_for_live_changes_of_a_running_guest() {
     let refused = tried(&[(Adjust::Cpus(2), Attempt::Refused("it has no driver".to_owned()))]);
     let with_cd = Observed { cd: Some("/cd".into()), ..live(&before) };
     let roomy = Vm { generation: Generation(1), ..room.clone() };
+    let mut odd = roomy.clone();
+    odd.spec.memory = ByteSize::mib(1300);
+    let beyond = changed(|vm| vm.spec.memory = ByteSize::gib(8));
     let stuck = tried(&[(memory, Attempt::Refused("its driver does not react".to_owned()))]);
     let booted = |memory| Recent { boot_memory: Some(memory), ..idle() };
     check(
@@ -89,6 +92,7 @@ fn plan_for_live_changes_of_a_running_guest() {
             ("less memory, requested again", Some(&less), noted(live(&before)), requested(60)),
             ("less memory, refused", Some(&less), noted(live(&before)), stuck),
             ("more than its maximum", Some(&too_much), live(&before), idle()),
+            ("more than its headroom", Some(&beyond), live(&odd), idle()),
             ("a higher maximum", Some(&room), live(&before), idle()),
             ("its balloon driver does not run yet", Some(&roomy), deflated(&roomy), booted(roomy.spec.memory)),
             ("less memory than it booted with", Some(&roomy), deflated(&roomy), booted(ByteSize::gib(2))),
@@ -115,6 +119,9 @@ fn plan_for_live_changes_of_a_running_guest() {
             more than its maximum: running DefineDomain Start
                 cpus: 1 → 8: the guest was started with room for 4 CPUs
                 memory: 1 GiB → 2 GiB: the guest was started with room for 1 GiB; --memory-max sets how much
+            more than its headroom: running DefineDomain Start
+                memory: 1300 MiB → 8 GiB: the guest was started with room for 4 GiB; --memory-max sets how much
+                memory_max: 4 GiB → 8 GiB: the guest's maximum memory is set when it starts
             a higher maximum: running DefineDomain Start
                 memory_max: 1 GiB → 4 GiB: the guest's maximum memory is set when it starts
             its balloon driver does not run yet: running

@@ -1,13 +1,13 @@
-// Asks before new labels take a VM's last firewall rule, an isolation or its last backup schedule.
+// Asks before a change takes a VM's last firewall rule, an isolation or its last backup schedule, or opens it to the LAN.
 import { send } from "../api/client.js";
 import { sentence } from "../logic/format.js";
 import { ask } from "../ui/dialog.js";
 
-/** @typedef {{labels?: Record<string, string | null>}} Patch */
+/** @typedef {{labels?: Record<string, string | null>, bridges?: string[]}} Patch */
 
 /** If the dry run fails, the change itself reports why. @param {Vm} vm @param {Patch} patch @returns {Promise<Api.Loss[]>} */
 async function lossesOf(vm, patch) {
-  if (!Object.keys(patch.labels ?? {}).some((key) => Object.hasOwn(vm.labels, key))) return [];
+  if (!patch.bridges && !Object.keys(patch.labels ?? {}).some((key) => Object.hasOwn(vm.labels, key))) return [];
   const preview = await send("PATCH", `/vms/${vm.id}?dry_run=true`, patch).catch(() => undefined);
   return preview?.losses ?? [];
 }
@@ -22,10 +22,10 @@ export async function unlessLosing(vms, patchOf, change) {
   const run = () => change(({ id }) => (losing.has(id) ? { confirm_losses: true } : {}));
   if (!losing.size) return run();
   return ask({
-    title: "Change the labels?",
+    title: "Lose this protection?",
     lines: losses.flat().map(({ text }) => ["Warning", sentence(text)]),
     isPlan: true,
-    submit: "Change the labels",
+    submit: "Make the change",
     risk: true,
     run,
   });

@@ -1,5 +1,5 @@
-//! The protection that a VM loses with its labels. Rules and schedules select VMs by label, so a change that looks harmless can
-//! open a VM or end its backups. Such a request must confirm that.
+//! The protection that a VM loses by a change. Rules and schedules select VMs by label, and rules do not cover a card in the LAN.
+//! So a change that looks harmless can open a VM or end its backups. Such a request must confirm that.
 
 use super::vm_change::{find, preview_update};
 use crate::{
@@ -19,34 +19,34 @@ pub(crate) async fn refuse_unconfirmed(
     update: &VmUpdate,
     expect: IfMatch,
 ) -> Result<(), Failure> {
-    if update.confirm_losses || update.labels.is_empty() {
+    if update.confirm_losses || (update.labels.is_empty() && !is_in_lan(update)) {
         return Ok(());
     }
     // The update itself reports a missing VM, and wrong labels.
     let Ok((vm, _)) = find(app, &caller.scope, name.clone()).await? else { return Ok(()) };
     let Ok(labels) = update.labels.applied(&vm.spec.labels) else { return Ok(()) };
-    let losses = all(app, &vm, &labels).await?;
+    let losses = all(app, &vm, &labels, is_in_lan(update)).await?;
     if losses.is_empty() {
         return Ok(());
     }
-    // Nobody should be asked to confirm a change that is then refused.
+    // A change that is refused in any case needs no question.
     preview_update(app, caller, name.clone(), update.clone(), expect).await?;
     let why = Vec::from_iter(losses.into_iter().map(|loss| loss.text)).join("; ");
     Err(ControlError::Field { field: Loss::CONFIRMATION, why }.into())
 }
 
-/// What a VM loses if it gets these labels.
-pub(super) async fn all(app: &App, vm: &Vm, labels: &Labels) -> Result<Vec<Loss>, Failure> {
-    if vm.spec.labels == *labels {
-        return Ok(Vec::new());
-    }
-    let rules = app.consensus.read(|view| view.net_rules()).await?;
-    let mut found = super::firewall::lost_rules(&rules, &vm.name, &vm.spec.labels, labels);
+pub(super) fn is_in_lan(update: &VmUpdate) -> bool {
+    update.bridges.as_ref().is_some_and(|bridges| !bridges.is_empty())
+}
+
+/// What a VM loses if it gets these labels, and has a card in the LAN or not.
+pub(super) async fn all(app: &App, vm: &Vm, labels: &Labels, is_in_lan: bool) -> Result<Vec<Loss>, Failure> {
+    let mut found = super::firewall::losses(app, &vm.name, &vm.spec, labels, is_in_lan).await?;
     found.extend(of_backups(app, vm, labels).await?);
     Ok(found)
 }
 
-pub(super) async fn of_backups(app: &App, vm: &Vm, labels: &Labels) -> Result<Option<Loss>, Failure> {
+async fn of_backups(app: &App, vm: &Vm, labels: &Labels) -> Result<Option<Loss>, Failure> {
     if vm.spec.labels == *labels {
         return Ok(None);
     }
