@@ -29,7 +29,7 @@ pub(super) async fn steps(
     let present: BTreeMap<_, _> =
         network.forwards.iter().map(|forward| (forward.opening.as_str(), forward.request())).collect();
     let deleted = if network.prunes { network.other_forwards() } else { Vec::new() };
-    let deleted = Vec::from_iter(deleted.iter().map(|(forward, _)| forward.request()));
+    let deleted = Vec::from_iter(deleted.iter().filter(|other| !other.is_shared).map(|other| other.forward.request()));
     let rules = network.final_rules();
     let mut steps = Vec::new();
     let mut earlier = BTreeMap::<_, Vec<ForwardCreate>>::new();

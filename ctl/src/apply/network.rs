@@ -38,6 +38,15 @@ pub(super) struct Network {
     pub(super) prunes: bool,
 }
 
+/// A forward that no file has.
+pub(super) struct OtherForward<'a> {
+    pub(super) forward: &'a Forward,
+    /// Those that the files have in its place.
+    wanted: Vec<&'a ForwardCreate>,
+    /// Whether it also serves VMs for which they have none. Then it is never pruned.
+    pub(super) is_shared: bool,
+}
+
 impl Network {
     /// `plan` has the steps that create and change VMs.
     pub(super) async fn read(
@@ -95,31 +104,41 @@ impl Network {
         others.filter(|rule| targets.contains(&spelled(&rule.to))).collect()
     }
 
-    /// The forwards that no file has or replaces, each with those that one has to its target.
-    ///
-    /// A forward to a VM's name and one to its labels have the same target if they lead to the same port of its guest.
-    pub(super) fn other_forwards(&self) -> Vec<(&Forward, Vec<&ForwardCreate>)> {
+    /// The VMs that a forward leads to after the plan.
+    fn reached<'a>(&'a self, forward: &ForwardCreate) -> Vec<&'a VmName> {
+        let named = forward.vm.as_ref().and_then(|name| self.labels.get_key_value(name));
+        let labelled = forward.labels.iter().flat_map(|to| self.labels.iter().filter(move |vm| self.leads(to, *vm)));
+        named.into_iter().chain(labelled).map(|(name, _)| name).collect()
+    }
+
+    /// The forwards that no file has or replaces, to the targets of those that one has. A forward with another target counts
+    /// too, if it leads to a port of a guest that the files limit to some networks.
+    pub(super) fn other_forwards(&self) -> Vec<OtherForward<'_>> {
         let openings: BTreeSet<_> = self.wanted_forwards.iter().map(ForwardCreate::opening).collect();
-        let mut by_target = BTreeMap::<_, Vec<_>>::new();
-        self.wanted_forwards.iter().for_each(|one| by_target.entry(requested_target(one)).or_default().push(one));
-        let mut by_vm = BTreeMap::<_, Vec<_>>::new();
-        for all in by_target.values() {
-            let leads = |vm: &(&VmName, &Labels)| all[0].labels.as_ref().is_some_and(|to| self.leads(to, *vm));
-            let by_labels = all[0].labels.iter().flat_map(|_| self.labels.iter().filter(leads).map(|(name, _)| name));
-            by_labels.chain(&all[0].vm).for_each(|name| by_vm.entry(name).or_default().extend(all.iter().copied()));
+        let (mut by_target, mut limits) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+        for wanted in &self.wanted_forwards {
+            by_target.entry(requested_target(wanted)).or_default().push(wanted);
+            if !wanted.from.is_empty() {
+                self.reached(wanted).into_iter().for_each(|vm| limits.entry(vm).or_default().push(wanted));
+            }
         }
         let mut others = Vec::new();
         for forward in self.forwards.iter().filter(|forward| !openings.contains(&forward.opening)) {
-            let mut wanted = by_target.get(&requested_target(&forward.request())).cloned().unwrap_or_default();
-            let only = if let [only] = forward.vms.as_slice() { Some(&only.name) } else { forward.vm.as_ref() };
-            if let Some(only) = only.filter(|_| wanted.is_empty()) {
-                let inner = |ports: Option<Ports>| ports.map(|ports| Ports { outer: ports.inner, ..ports });
-                let shares_a_port = |one: &&ForwardCreate| {
-                    inner(one.ports).zip(inner(forward.ports)).is_none_or(|(one, other)| one.overlaps(other))
-                };
-                wanted.extend(by_vm.get(only).into_iter().flatten().copied().filter(shares_a_port));
+            let request = forward.request();
+            if let Some(wanted) = by_target.get(&requested_target(&request)) {
+                others.push(OtherForward { forward, wanted: wanted.clone(), is_shared: false });
+                continue;
             }
-            others.extend((!wanted.is_empty()).then_some((forward, wanted)));
+            let inner = |ports: Option<Ports>| ports.map(|ports| Ports { outer: ports.inner, ..ports });
+            let shares_a_port = |one: &&ForwardCreate| {
+                inner(one.ports).zip(inner(forward.ports)).is_none_or(|(one, other)| one.overlaps(other))
+            };
+            let of_vm = |vm| Vec::from_iter(limits.get(vm).into_iter().flatten().copied().filter(shares_a_port));
+            let (free, limited): (Vec<_>, Vec<_>) =
+                self.reached(&request).into_iter().map(of_vm).partition(Vec::is_empty);
+            if let Some(wanted) = limited.into_iter().find(|wanted| admits_more(forward, wanted)) {
+                others.push(OtherForward { forward, wanted, is_shared: !free.is_empty() });
+            }
         }
         others
     }
@@ -128,12 +147,18 @@ impl Network {
     pub(super) async fn plan_others(&self, context: &Context, plan: &mut Plan) -> Result<(), Failure> {
         let refused = plan.steps.iter().filter(|step| matches!(step.action, Action::Cannot { .. }));
         let refused: BTreeSet<_> = refused.map(|step| step.object.clone()).collect();
-        for (forward, wanted) in self.other_forwards() {
+        for OtherForward { forward, wanted, is_shared } in self.other_forwards() {
             let request = forward.request();
             let target = requested_target(&request);
             let object = Object::forward(&forward.opening);
             let is_replaced = wanted.iter().all(|one| !refused.contains(&Object::forward(one.opening())));
-            plan.steps.push(if self.prunes && is_replaced {
+            plan.steps.push(if is_shared {
+                let why = format!(
+                    "it admits more to some VMs of {target} than the files do, and serves others too; add it to a file, or delete it \
+                     with waifuctl net forward delete"
+                );
+                Step { object, action: Action::Surplus { why: vec![why] }, notes: Vec::new() }
+            } else if self.prunes && is_replaced {
                 let is_in_the_way = self.wanted_forwards.iter().any(|one| overlap(one, &request));
                 let action = Action::DeleteForward { forward: Box::new(forward.clone()), is_in_the_way };
                 Step { object, action, notes: Vec::new() }

@@ -98,6 +98,17 @@ async fn forward_by_name_is_surplus_beside_one_by_labels() {
 }
 
 #[tokio::test]
+async fn shared_forward_is_named_and_pruned_only_once_it_serves_no_other() {
+    let second = |app: &str| DB.replace("name: db", "name: second").replace("app: db", &format!("app: {app}"));
+    let (cluster, fake) = with(&[DB, &second("db"), "{kind: forward, labels: {app: db}, ports: 5432}"]).await;
+    let narrow = "{kind: forward, vm: db, ports: '5433:5432', from: 10.1.0.0/24}";
+    let shared = files(&[narrow]).apply(&fake, &["--prune", "--yes"]).await;
+    assert!(shared.code == 8 && shared.err.contains("serves others too"), "{shared:?}");
+    assert_eq!(files(&[narrow, &second("web")]).apply(&fake, &["--prune", "--yes"]).await.code, 0);
+    assert_eq!(network(&cluster), ["5433/tcp"]);
+}
+
+#[tokio::test]
 async fn old_rule_stays_if_the_new_one_is_refused() {
     for refused in ["trial of rules", "new rules"] {
         let (cluster, fake) = with(&[WIDE]).await;
