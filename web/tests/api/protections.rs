@@ -9,7 +9,7 @@ use http::Method;
 use serde_json::{Value, json as value};
 use waifud_api::time::Time;
 use waifud_model::{
-    backup::{Access, BackupCommand, Proof},
+    backup::{Access, BackupCommand, Damage, Proof, Verdict},
     command::{Actor, Command},
 };
 
@@ -160,6 +160,12 @@ async fn backups_in_one_target_hide_no_overdue_other() {
         node.propose_as(Actor::Node(node.app.node), name, Command::Backup(sync)).await;
         assert_eq!(node.get("/api/v1/backup-status").await.json()[0]["state"], state);
     }
+    let rarer = value!({ "cluster": true, "target": "far", "every": "1w", "keep": "7d" });
+    node.call(json(Method::PUT, "/api/v1/backup-schedules?replace=true", &rarer.to_string())).await;
+    assert_eq!(node.get("/api/v1/backup-status").await.json()[0]["state"], "unproven");
+    let damage = BackupCommand::Verify("f".repeat(64).parse().unwrap(), Verdict::Damaged(Damage::Vanished));
+    node.propose_as(Actor::Node(node.app.node), "damage", Command::Backup(damage)).await;
+    assert_eq!(node.get("/api/v1/backup-status").await.json()[0]["state"], "overdue");
 }
 
 #[tokio::test]

@@ -45,8 +45,9 @@ impl Context {
         let own = || backups.iter().filter(|backup| !backup.foreign);
         // Backups in one target must not hide that those in another one have ended.
         let is_behind = rules.iter().any(|(to, rule)| {
-            let newest = backup::newest(own().filter(|backup| backup.target == *to));
-            newest.is_some_and(|newest| rule.is_overdue(newest.at, self.now, zones()))
+            let there = || own().filter(|backup| backup.target == *to && !backup.deleted);
+            let newest = backup::newest(there());
+            there().next().is_some() && newest.is_none_or(|newest| rule.is_overdue(newest.at, self.now, zones()))
         });
         let rule = rules.into_values().reduce(Rule::with);
         let newest = backup::newest(backups).map(|newest| shown(newest.clone(), vm));
