@@ -94,7 +94,7 @@ pub(crate) struct SetArgs {
     /// With --outside internet, it still reaches the VMs that have all of these labels; '' for none
     #[arg(long, value_name = "LABELS", value_parser = super::shared_args::label_list, group = "what")]
     pub(super) also_reaches: Option<waifud_model::labels::RequiredLabels>,
-    /// With yes, as for a copy, no forward leads to it and no rule admits it by its labels
+    /// With yes, as for a copy, its labels bring it no connections of a forward, and no rights as a source
     #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no)]
     pub(super) passive: Option<bool>,
     /// Delete it after this time from now: 90m, 2h, 7d; +2h adds to its expiry

@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, Args { from, new, no_start, active, d
     let mut vm = wait::job(context, context.client.copy_vm(&from.vm, &query)).await?;
     if vm.passive {
         context.hint(&format!(
-            "{0} is passive, so no forward leads to it and no rule admits it by its labels until:  waifuctl set {0} --passive no",
+            "{0} is passive, so its labels bring it no connections of a forward and no rights as a source until:  waifuctl set {0} --passive no",
             vm.name
         ));
     } else if !active {

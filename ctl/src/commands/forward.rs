@@ -203,6 +203,8 @@ async fn delete(context: &Context, which: Which) -> Result<(), Failure> {
             format!("a forward to labels is deleted by those: waifuctl net forward delete {} PORTS", target(shared))
         },
     );
+    let shared = found.iter().filter(|forward| vm.is_some() && forward.labels.is_some());
+    let shared = Vec::from_iter(shared.map(|forward| format!("{} (to {})", forward.opening, target(forward))));
     found.retain(|forward| match &to {
         Some(Target::Vm(_)) => forward.vm.is_some(),
         Some(Target::Labels(labels)) => forward.labels.as_ref() == Some(labels),
@@ -245,6 +247,9 @@ async fn delete(context: &Context, which: Which) -> Result<(), Failure> {
             }
             Err(failure) => exit::report(&failure, context.terminal),
         });
+    }
+    if !shared.is_empty() {
+        context.hint(&format!("forwards to its labels stay: {}", shared.join(", ")));
     }
     wait::ended(&ends)
 }

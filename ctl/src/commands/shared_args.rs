@@ -65,7 +65,7 @@ impl std::str::FromStr for LabelChange {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_removal = |part: &&str| part.trim().strip_suffix('-').is_some_and(|key| check(key, "").is_ok());
-        if let Some(removal) = text.split(',').skip(1).find(is_removal).filter(|_| !text.contains("=\"")) {
+        if let Some(removal) = text.split([',', ' ']).skip(1).find(is_removal).filter(|_| !text.contains("=\"")) {
             return Err(format!(
                 "write {} as an argument of its own, or double quotes around the value",
                 removal.trim()
@@ -145,6 +145,7 @@ mod tests {
         let patch = patched(&["env=prod,team = web", "tier-", "a=b-"]).unwrap();
         assert_eq!(patch, r#"{"a":"b-","env":"prod","team":"web","tier":null}"#);
         assert!("nothing".parse::<LabelChange>().is_err() && "a-,b-".parse::<LabelChange>().is_err());
+        assert!("tier=web env-".parse::<LabelChange>().is_err());
         assert!("tier=web,env-".parse::<LabelChange>().is_err() && r#"a="b,c-""#.parse::<LabelChange>().is_ok());
     }
 

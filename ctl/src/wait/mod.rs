@@ -241,6 +241,8 @@ async fn watch(
                     format!("(it is {}, which is its desired state)", vm.status.state)
                 } else if let Some(migration) = &vm.status.migration {
                     format!("(it is {}, and moving to {}); the operation continues", vm.status.state, migration.to)
+                } else if let Some(error) = &vm.status.last_error {
+                    format!("(it is {}); {} continues to retry after: {}", vm.status.state, vm.node, error.message)
                 } else {
                     format!("(it is {}); the operation continues", vm.status.state)
                 };

@@ -266,6 +266,10 @@ fn say_content(restore: &Restore) {
              Groups of single sign-on have their earlier rights",
         );
     };
+    output::hint(&format!(
+        "this machine's last change is of {}. Tokens that were revoked later are valid again",
+        Time(present.applied.at)
+    ));
     let vms = |of: &StateCopy, not: &StateCopy| {
         names(of.vms.iter().filter(|(id, _)| !not.vms.contains_key(id)).map(|(_, name)| name))
     };

@@ -225,7 +225,7 @@ pub const KEYS: &[Key] = &[
         help: "the libvirt connection (default qemu:///system)",
         set: |c, v| one(v, "a libvirt URI").map(|x| c.hypervisor.uri = x) },
     Key { section: "hypervisor", name: "shutdown_grace", form: "TIME", list: false,
-        help: "how long a guest may take to shut down before the host's shutdown, a restore, reinit, release or a move with --restart forces it off (default 60s)",
+        help: "how long a guest may take to shut down before the host's shutdown, a restore, reinit, release or an evacuation with --restart forces it off (default 60s)",
         set: |c, v| duration(v).map(|x| c.hypervisor.shutdown_grace = x) },
     Key { section: "images", name: "max_size", form: "SIZE", list: false,
         help: "no image may have more bytes than this (default 64G)",

@@ -55,7 +55,7 @@ pub(super) fn is_passive(app: &App, spec: &VmSpec) -> bool {
 /// What the user must know of a new VM that is passive.
 pub(super) fn passive_note(Vm { name, spec, .. }: &Vm) -> Option<String> {
     spec.passive.then(|| {
-        format!("it is passive, so no forward leads to it and no rule admits it by its labels until: waifuctl set {name} --passive no")
+        format!("it is passive, so its labels bring it no connections of a forward and no rights as a source until: waifuctl set {name} --passive no")
     })
 }
 
