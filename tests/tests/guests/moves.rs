@@ -156,11 +156,11 @@ async fn moves_while_stopped(cluster: &Cluster) -> Result<()> {
     ctl(cluster, 1, &["migrate", "efi", "--to", "n1"])?;
     assert!(fs::read(file(1))? == variables);
 
-    let copies =
-        || ctl(cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"]).map(|all| all.contains(&id.to_string()));
-    assert!(copies()?);
+    let has_copies =
+        || Some(ctl(cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"]).ok()?.contains("efi.moved-"));
+    wait("the copies that its moves have left", async || has_copies()?.then_some(())).await?;
     ctl(cluster, 1, &["delete", "efi", "--now", "--yes"])?;
-    wait("the copies of its moves to go", async || (!copies().ok()?).then_some(())).await
+    wait("those copies to go", async || (!has_copies()?).then_some(())).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
