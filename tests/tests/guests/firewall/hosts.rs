@@ -23,8 +23,9 @@ async fn hosts_and_storage_are_closed_as_the_check_says() -> Result<()> {
     let run = |line: &str| ctl(&cluster, 1, &words(line));
     let expect = |shell: &mut Shell, name: &str, end: &str, passes: bool| {
         let knock = format!("echo hello | timeout 3 nc {end}");
-        becomes(&format!("{name} to {end}"), passes, || shell.run(&knock).is_ok_and(|done| done.output == "hello"))?;
-        becomes("the check", passes, || run(&format!("net check {name} {end}")).is_ok())
+        // The check comes first: until a new server is closed, a connection there would get an exception.
+        becomes("the check", passes, || run(&format!("net check {name} {end}")).is_ok())?;
+        becomes(&format!("{name} to {end}"), passes, || shell.run(&knock).is_ok_and(|done| done.output == "hello"))
     };
 
     cluster.host(3).exec("ip", words("address add 192.0.2.33/24 dev eth0"))?;
