@@ -25,7 +25,6 @@ pub trait AnyRepository: Send + Sync + Debug {
     fn verify(&self, id: &str, control: &Control) -> Result<()>;
     fn forget(&self, ids: &[String]) -> Result<()>;
     fn prune(&self, control: &Control) -> Result<Pruned>;
-    fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>>;
 }
 
 /// The real ones.
@@ -82,9 +81,5 @@ impl AnyRepository for Repository {
 
     fn prune(&self, control: &Control) -> Result<Pruned> {
         self.prune(control)
-    }
-
-    fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>> {
-        self.incomplete_backups(control)
     }
 }

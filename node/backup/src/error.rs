@@ -30,6 +30,12 @@ pub enum BackupError {
     NoBackup(String),
     #[error("{0}")]
     Damaged(String),
+    /// A prune has found backups that lack data.
+    #[error(
+        "nothing was pruned, because these backups lack data: {names}; make new backups of their VMs, and delete those that \
+         verify still reports"
+    )]
+    Incomplete { ids: Vec<String>, names: String },
     /// A disk could not be read or written.
     #[error("{0}")]
     Source(String),

@@ -191,8 +191,4 @@ impl AnyRepository for FakeTarget {
     fn prune(&self, _: &Control) -> Result<Pruned> {
         Ok(Pruned { freed: std::mem::take(&mut self.reach()?.unused), is_cramped: false })
     }
-
-    fn incomplete_backups(&self, _: &Control) -> Result<Vec<Stored>> {
-        self.reach().map(|_| Vec::new())
-    }
 }

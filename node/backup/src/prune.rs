@@ -95,12 +95,8 @@ impl Repository {
         match self.incomplete_backups(control) {
             Ok(damaged) if !damaged.is_empty() => {
                 let name = |backup: &Stored| format!("{} of {}", &backup.id[..8], backup.host);
-                let names: Vec<String> = damaged.iter().map(name).collect();
-                BackupError::Damaged(format!(
-                    "nothing was pruned, because these backups lack data: {}; make new backups of their VMs, and delete \
-                     those that verify still reports",
-                    names.join(", ")
-                ))
+                let names = Vec::from_iter(damaged.iter().map(name)).join(", ");
+                BackupError::Incomplete { ids: damaged.into_iter().map(|backup| backup.id).collect(), names }
             }
             Err(damaged @ BackupError::Damaged(_)) => damaged,
             _ => error,
@@ -108,7 +104,7 @@ impl Repository {
     }
 
     /// The backups whose tree cannot be read, or whose chunks are not all in the index.
-    pub fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>> {
+    fn incomplete_backups(&self, control: &Control) -> Result<Vec<Stored>> {
         // Lists and the index skip damaged files, but pruning must not. This error names the file.
         for kind in [Kind::Snapshot, Kind::Index] {
             for id in self.ids(kind, control)? {

@@ -35,7 +35,7 @@ fn flipped_bit_is_found_and_healed_by_the_next_backup() {
     assert_fails!(restore(&repository, &first), Damaged(_), name);
     assert_fails!(repository.verify(&first.id, &control), Damaged(_), name, "next backup");
     assert_fails!(repository.verify(&first.id, &control), Damaged(_), "missing");
-    assert_fails!(repository.prune(&control), Damaged(_), &format!("{} of web", &first.id[..8]));
+    assert_fails!(repository.prune(&control), Incomplete { .. }, &format!("{} of web", &first.id[..8]));
     assert!(pack.exists());
 
     // The other chunk of the pack was saved, so only one is sent again.

@@ -65,7 +65,7 @@ fn chunks_that_a_prune_finds_missing_are_read_again() {
     let disk = noise(SIZE);
     let first = store(&repository, &disk).unwrap();
     fs::remove_file(&packs(dir.path())[0]).unwrap();
-    assert_fails!(repository.prune(&Control::default()), Damaged(_), &first.id[..8], "make new backups");
+    assert_fails!(repository.prune(&Control::default()), Incomplete { .. }, &first.id[..8], "make new backups");
     store_after(&repository, &first, 100, &disk, &[]);
     assert!(restore(&repository, &first).unwrap() == disk);
     repository.prune(&Control::default()).unwrap();

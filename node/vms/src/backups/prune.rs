@@ -88,13 +88,8 @@ impl Backups {
             self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
                 .await?;
         }
-        for backup in &listed {
-            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(Damage::Vanished))).await?;
-        }
-        if let Some(last) = listed.last() {
-            let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());
-            self.notify("has vanished", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
-        }
+        let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());
+        self.mark_all(&listed, Damage::Vanished, "has vanished", &why).await?;
         // A target that is full must still be pruned.
         if self.may_write(target).is_ok()
             && let Err(error) = self.mark_kept(target, None).await
@@ -205,11 +200,11 @@ impl Backups {
                     task.log("waiting for other users of the target");
                     task.cancellable(tokio::time::sleep(LOCKED_AGAIN)).await?;
                 }
-                Err(error @ Error::Repository(BackupError::Damaged(_))) => {
-                    if let Err(error) = self.mark_incomplete(task, target).await {
+                Err(Error::Repository(BackupError::Incomplete { ids, names })) => {
+                    if let Err(error) = self.mark_incomplete(target, &ids).await {
                         task.log(format!("could not mark the backups that lack data: {}", chain(&error)));
                     }
-                    return Err(error);
+                    return Err(BackupError::Incomplete { ids, names }.into());
                 }
                 pruned => {
                     let pruned = pruned?;
@@ -222,19 +217,22 @@ impl Backups {
     }
 
     /// Keeps restores from choosing the backups whose data the target has lost.
-    async fn mark_incomplete(&self, task: &Task, target: &Target) -> Result<()> {
-        let repository = self.repository(target).await?;
-        let incomplete = controlled(task, None, move |control| repository.incomplete_backups(control)).await?;
-        let incomplete: BTreeSet<Sha256> = incomplete.iter().filter_map(|stored| stored.id.parse().ok()).collect();
+    async fn mark_incomplete(&self, target: &Target, ids: &[String]) -> Result<()> {
+        let ids: BTreeSet<Sha256> = ids.iter().filter_map(|id| id.parse().ok()).collect();
         let mut listed = self.listed(target).await?;
-        listed.retain(|backup| backup.is_usable() && incomplete.contains(&backup.id));
-        for backup in &listed {
-            let damage = Damage::Broken("the target has lost some of its data".to_owned());
-            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(damage))).await?;
+        listed.retain(|backup| backup.is_usable() && ids.contains(&backup.id));
+        let why = format!("the target has lost data of {} backups", listed.len());
+        let damage = Damage::Broken("the target has lost some of its data".to_owned());
+        self.mark_all(&listed, damage, "is damaged", &why).await
+    }
+
+    /// Records the same damage for several backups of one target, and sends one message.
+    async fn mark_all(&self, backups: &[Backup], damage: Damage, what: &'static str, why: &str) -> Result<()> {
+        for backup in backups {
+            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(damage.clone()))).await?;
         }
-        if let Some(last) = listed.last() {
-            let why = format!("the target has lost data of {} backups", listed.len());
-            self.notify("is damaged", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
+        if let Some(last) = backups.last() {
+            self.notify(what, last.of.as_ref().map(|of| &of.name), &last.target, why).await;
         }
         Ok(())
     }
