@@ -185,7 +185,7 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     };
     let file = fetched.as_ref().map_or(file.as_path(), |fetched| fetched.file.path());
     let is_drill = matches.get_flag("drill");
-    let restore =
+    let mut restore =
         Restore::open(config, file, &password, name(config)?, is_drill && !matches.contains_id("name")).await?;
     // The other nodes would take its new history for a recovery, and advise following it.
     if is_drill && restore.is_real_member() {
@@ -198,9 +198,15 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     if let Some(fetched) = &fetched {
         output::hint(&format!("the backup was made at {}", Time(fetched.at)));
     }
+    if !is_drill {
+        match restore.survey(config).await {
+            Ok(survey) => restore.others = survey,
+            Err(error) => output::hint(&format!("warning: {}", chain(&error))),
+        }
+    }
     say_content(&restore);
     if !is_drill {
-        warn_if_working(config, &restore).await;
+        warn_if_working(&restore);
     }
     if io::stdin().is_terminal() {
         agree(matches, node.name.as_str())?;
@@ -260,26 +266,26 @@ fn say_content(restore: &Restore) {
         output::count(backup.tokens.len(), "token"),
         names(backup.nodes.iter().map(|node| &node.name))
     ));
+    let tokens = |all: &[&ApiToken]| {
+        names(all.iter().map(|token| format!("{} ({})", token.id, token.description.escape_debug())))
+    };
+    let revoked = restore.revoked();
+    if !revoked.is_empty() {
+        output::hint(&format!("tokens that stay revoked: {}", tokens(&revoked)));
+    }
+    output::hint("a revoked token is valid again if neither this node nor one that answers has its revocation");
     let Ok(present) = &restore.replica.copy else {
         return output::hint(
-            "tokens that were revoked since are valid again, and nodes that were removed since are members again. \
-             Groups of single sign-on have their earlier rights",
+            "nodes that were removed since are members again. Groups of single sign-on have their earlier rights",
         );
     };
-    output::hint(&format!(
-        "this machine's last change is of {}. Tokens that were revoked later are valid again",
-        Time(present.applied.at)
-    ));
+    output::hint(&format!("this machine's last change is of {}", Time(present.applied.at)));
     let vms = |of: &StateCopy, not: &StateCopy| {
         names(of.vms.iter().filter(|(id, _)| !not.vms.contains_key(id)).map(|(_, name)| name))
     };
     let nodes = |of: &StateCopy, not: &StateCopy| {
         names(of.nodes.iter().filter(|node| not.nodes.iter().all(|other| other.id != node.id)).map(|node| &node.name))
     };
-    let tokens = |all: &[&ApiToken]| {
-        names(all.iter().map(|token| format!("{} ({})", token.id, token.description.escape_debug())))
-    };
-    let revoked = restore.revoked();
     let is_new =
         |token: &&ApiToken| present.tokens.iter().chain(revoked.iter().copied()).all(|other| other.id != token.id);
     let returning = Vec::from_iter(backup.tokens.iter().filter(is_new));
@@ -289,7 +295,6 @@ fn say_content(restore: &Restore) {
     let groups = backup.sso.rules.iter().filter(|rule| !present.sso.rules.contains(rule));
     let provider = backup.sso.provider.iter().filter(|_| backup.sso.provider != present.sso.provider);
     for (what, which) in [
-        ("tokens that stay revoked", tokens(&revoked)),
         ("tokens that are valid again", tokens(&returning)),
         (
             "groups that have their earlier rights again",
@@ -311,11 +316,8 @@ fn say_content(restore: &Restore) {
     }
 }
 
-async fn warn_if_working(config: &Config, restore: &Restore) {
-    let survey = restore.survey(config).await.unwrap_or_else(|error| {
-        output::hint(&format!("warning: {}", chain(&error)));
-        Survey::default()
-    });
+fn warn_if_working(restore: &Restore) {
+    let survey = &restore.others;
     let working = names(survey.survivors.iter().filter(|other| other.quorum).map(|other| &other.name));
     let running = names(survey.unasked.iter().filter(|other| other.refuses).map(|other| &other.name));
     let votes_alone = restore.replica.copy.as_ref().is_ok_and(|copy| copy.voters.iter().eq([&restore.node.id]));

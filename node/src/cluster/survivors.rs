@@ -5,13 +5,14 @@
 use super::{peer_http::PeerForwarder, recover::RecoverError};
 use crate::host::layout::ClusterDir;
 use axum::body::Body;
-use http::Request;
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, error::Error, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use waifud_api::{headers, paths, token::ApiToken};
 use waifud_common::causes::chain;
 use waifud_consensus::recover::{epoch, takeovers};
 use waifud_gossip::{
@@ -19,7 +20,12 @@ use waifud_gossip::{
     identity::Identity,
     peers::{PeerError, Peers},
 };
-use waifud_model::{command::Actor, ids::NodeId, name::NodeName, token::Role};
+use waifud_model::{
+    command::Actor,
+    ids::{NodeId, TokenId},
+    name::NodeName,
+    token::Role,
+};
 use waifud_web::{caller::Caller, forwarder::Forwarder as _};
 
 /// Time limit for one node, including the connection. Nodes answer from memory.
@@ -27,7 +33,7 @@ const WITHIN: Duration = Duration::from_secs(4);
 /// How long to repeat the question, and the pause between two rounds. A node that has just started needs a moment to lead.
 const PATIENCE: Duration = Duration::from_secs(6);
 const AGAIN: Duration = Duration::from_millis(500);
-/// Maximum size of a metrics page, which usually has some tens of kilobytes.
+/// Maximum size of an answer. A metrics page usually has some tens of kilobytes.
 const PAGE_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Default)]
@@ -46,6 +52,8 @@ pub struct Survivor {
     pub last: u64,
     /// Whether it is in contact with a majority of the voters.
     pub quorum: bool,
+    /// The log index of its state, and the tokens that are valid there.
+    pub tokens: Option<(u64, BTreeSet<TokenId>)>,
 }
 
 /// A node about whose copy nothing is known.
@@ -147,16 +155,12 @@ pub(crate) async fn ask(
 }
 
 async fn ask_one(peers: &Peers, node: NodeId, name: &NodeName) -> Result<Survivor, Unasked> {
-    let caller = Caller { actor: Actor::Node(peers.me()), role: Role::Viewer, scope: Default::default() };
-    let page = async {
-        let request = Request::get("/metrics").body(Body::empty())?;
-        let answer = PeerForwarder::new(peers.clone()).forward(node, &caller, request).await?;
-        let body = Limited::new(answer.into_body(), PAGE_MAX).collect().await?.to_bytes();
-        Ok::<_, Box<dyn std::error::Error + Send + Sync>>(String::from_utf8(body.to_vec())?)
-    };
-    let why = match timeout(WITHIN, page).await {
-        Ok(Ok(page)) => match survivor(name, &page) {
-            Some(survivor) => return Ok(survivor),
+    let why = match timeout(WITHIN, get(peers, node, "/metrics")).await {
+        Ok(Ok(page)) => match survivor(name, page.body()) {
+            Some(survivor) => {
+                let listed = timeout(WITHIN, get(peers, node, paths::TOKENS)).await.ok().and_then(Result::ok);
+                return Ok(Survivor { tokens: listed.as_ref().and_then(tokens), ..survivor });
+            }
             None => "it reports no copy of the state".to_owned(),
         },
         Ok(Err(error)) => chain(&*error),
@@ -171,6 +175,20 @@ async fn ask_one(peers: &Peers, node: NodeId, name: &NodeName) -> Result<Survivo
     })
 }
 
+async fn get(peers: &Peers, node: NodeId, path: &str) -> Result<Response<String>, Box<dyn Error + Send + Sync>> {
+    let caller = Caller { actor: Actor::Node(peers.me()), role: Role::Admin, scope: Default::default() };
+    let request = Request::get(path).body(Body::empty())?;
+    let (head, body) = PeerForwarder::new(peers.clone()).forward(node, &caller, request).await?.into_parts();
+    let body = Limited::new(body, PAGE_MAX).collect().await?.to_bytes();
+    Ok(Response::from_parts(head, String::from_utf8(body.to_vec())?))
+}
+
+fn tokens(list: &Response<String>) -> Option<(u64, BTreeSet<TokenId>)> {
+    let applied = list.headers().get(headers::APPLIED)?.to_str().ok()?.parse().ok()?;
+    let all: Vec<ApiToken> = serde_json::from_str(list.body()).ok()?;
+    Some((applied, all.iter().map(|token| token.id).collect()))
+}
+
 /// Parses the answer of `/metrics`.
 fn survivor(name: &NodeName, page: &str) -> Option<Survivor> {
     let number = |metric: &str| -> Option<u64> {
@@ -182,6 +200,7 @@ fn survivor(name: &NodeName, page: &str) -> Option<Survivor> {
         history: epoch(number("waifud_raft_term")?),
         last: number("waifud_raft_last_log_index").filter(|last| *last > 0)?,
         quorum: number("waifud_raft_quorum")? == 1,
+        tokens: None,
     })
 }
 
@@ -194,8 +213,13 @@ mod tests {
 
     /// Nodes n1 and so on, each with its history and its quorum.
     fn survey(nodes: &[(u64, bool)]) -> Survey {
-        let node =
-            |(n, &(history, quorum))| Survivor { name: format!("n{n}").parse().unwrap(), history, last: 9, quorum };
+        let node = |(n, &(history, quorum))| Survivor {
+            name: format!("n{n}").parse().unwrap(),
+            history,
+            last: 9,
+            quorum,
+            tokens: None,
+        };
         Survey { survivors: (1..).zip(nodes).map(node).collect(), unasked: Vec::new() }
     }
 

@@ -47,6 +47,8 @@ pub struct Restore {
     pub node: Node,
     /// Whether this machine is no member yet, so that the other nodes know this node by another key.
     pub is_new: bool,
+    /// What the other nodes have answered.
+    pub others: Survey,
 }
 
 impl Restore {
@@ -92,7 +94,7 @@ impl Restore {
                 Identity::issue(&ca, node.id, NodeKey::generate()?, SystemTime::now())?
             }
         };
-        Ok(Self { layout, cluster, unsealed, identity, backup, replica, node, is_new })
+        Ok(Self { layout, cluster, unsealed, identity, backup, replica, node, is_new, others: Survey::default() })
     }
 
     pub fn is_real_member(&self) -> bool {
@@ -126,14 +128,14 @@ impl Restore {
         Ok(kept)
     }
 
-    /// The backup's tokens that this machine knows to be revoked, the newest first. Only a later state of the same history proves that.
+    /// The backup's tokens that a node knows to be revoked, the newest first. Only a later state of the same history proves that.
     pub fn revoked(&self) -> Vec<&ApiToken> {
-        let is_later = |present: &&StateCopy| {
-            present.history == self.backup.history && present.applied.index >= self.backup.applied.index
-        };
-        let Some(present) = self.replica.copy.as_ref().ok().filter(is_later) else { return Vec::new() };
-        let valid = BTreeSet::from_iter(present.tokens.iter().map(|token| token.id));
-        let mut revoked = Vec::from_iter(self.backup.tokens.iter().filter(|token| !valid.contains(&token.id)));
+        let own = self.replica.copy.as_ref().ok().filter(|own| own.history == self.backup.history);
+        let own = own.map(|own| (own.applied.index, BTreeSet::from_iter(own.tokens.iter().map(|token| token.id))));
+        let states = self.others.with_history(self.backup.history).flat_map(|other| &other.tokens).chain(&own);
+        let later = Vec::from_iter(states.filter(|(index, _)| *index >= self.backup.applied.index));
+        let is_revoked = |token: &&ApiToken| later.iter().any(|(_, valid)| !valid.contains(&token.id));
+        let mut revoked = Vec::from_iter(self.backup.tokens.iter().filter(is_revoked));
         revoked.sort_by_key(|token| Reverse(token.created_at));
         revoked
     }

@@ -167,20 +167,24 @@ async fn last_of_three_nodes_recovers_the_cluster() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
     let mut cluster = three_with_vms().await?;
-    ensure!(cluster.waifuctl(1, &["token", "create", "--role", "viewer"])?.status.success());
-    let token = cluster.client(1).api_tokens().await?.value.pop().context("no token")?.id;
+    for _ in 0..2 {
+        ensure!(cluster.waifuctl(1, &["token", "create", "--role", "viewer"])?.status.success());
+    }
+    let tokens = cluster.client(1).api_tokens().await?.value;
     back_up(&cluster)?;
-    cluster.client(1).revoke_api_token(token).await?;
+    cluster.client(1).revoke_api_token(tokens[0].id).await?;
     create(&cluster, 3, "younger").await?;
     works(&cluster, 1, 3, 4).await?;
     cluster.daemon(1).terminate(SOON)?;
     wait("a change without n1", async || label(&cluster, 2, 1).ok()).await?;
+    cluster.client(2).revoke_api_token(tokens[1].id).await?;
     let printed = waifud(&cluster, 1, &["restore", FILE, "--password-file", SECRET])?;
     for words in ["last change is of 2", "newer VMs that it lacks: younger", "warning: the cluster works", "--drill"] {
         ensure!(printed.contains(words), "{words}: {printed}");
     }
-    ensure!(printed.contains("It has 3 VMs, 1 token, and"), "{printed}");
-    ensure!(printed.contains(&format!("tokens that stay revoked: {token}")), "{printed}");
+    ensure!(printed.contains("It has 3 VMs, 2 tokens, and"), "{printed}");
+    let revoked = printed.lines().find(|line| line.contains("tokens that stay revoked")).unwrap_or_default();
+    ensure!(tokens.iter().all(|token| revoked.contains(&token.id.to_string())), "{printed}");
     obey(&mut cluster, 1, &printed, "start it: ")?;
     for at in [2, 3] {
         let rejoined = obey(&mut cluster, at, &printed, "that is left: ")?;
