@@ -88,6 +88,22 @@ async fn removed_disk_can_be_attached_until_it_expires() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deleting_now_leaves_only_detached_disks_on_former_nodes() -> Result<()> {
+    let cluster = with_template(Cluster::start(Lab::plain(3)?, WITHOUT_GUESTS).await?).await?;
+    ctl(&cluster, "create -t disk -n db -m 64M -d 16M -N n2 --no-start --add-disk data=4M --add-disk logs=4M")?;
+    for line in ["snapshot create db ready", "disk detach db data", "disk remove db logs --yes"] {
+        ctl(&cluster, line)?;
+    }
+    wait("the removed disk", async || removed_disk(&cluster).await).await?;
+    ctl(&cluster, "migrate db --to n3")?;
+    ctl(&cluster, "delete db --now --yes")?;
+    let all = async || Some(cluster.client(1).disks().await.ok()?.value.disks);
+    let left = wait("one disk", async || all().await.filter(|disks| disks.len() == 1)).await?.remove(0);
+    assert!(left.file.contains("-data.") && left.why.as_deref() == Some("last known as VM db"), "{left:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn deleted_disks_go_early_only_below_the_reserve() -> Result<()> {
     let pool = "[[pool]]\nname = \"small\"\nkind = \"dir\"\npath = \"/var/lib/waifud/small\"\nreserve = \"10M\"\n";
     let mut cluster = Cluster::start_on(Lab::plain(3)?, 1, WITHOUT_GUESTS).await?;

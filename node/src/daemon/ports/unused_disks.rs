@@ -63,18 +63,17 @@ impl Owner {
             None if let Some(Ahead { vm, lead: Lead::Disks }) = view.ahead(vm)? => Self::Adoptable(vm.name.to_string()),
             None if let Some(vm) = notes.unrecorded(view, vm)? => Self::Unknown(Some(vm.name.to_string())),
             None if view.was_deleted(vm)? => Self::Deleted,
-            None => {
-                let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
-                let last = view.events(&EventQuery { subject, ..EventQuery::last(1) })?;
-                Self::Unknown(last.first().map(|event| &event.subject).map(Subject::name))
-            }
+            None => Self::Unknown(last_name(view, vm)?),
         })
     }
 
     fn of_disk(view: &View<'_>, notes: &Notes, me: NodeId, disk: &DiskFile) -> Result<Self, ReadError> {
         let owner = Self::of(view, notes, me, disk.vm)?;
         let (Self::Unknown(None), Some(vm)) = (&owner, disk.left_by) else { return Ok(owner) };
-        Ok(Self::of(view, notes, me, vm)?.name().map_or(owner, |name| Self::Left(name.to_owned())))
+        Ok(match Self::of(view, notes, me, vm)?.name() {
+            Some(name) => Self::Left(name.to_owned()),
+            None => Self::Unknown(last_name(view, vm)?),
+        })
     }
 
     /// Its present or last known name.
@@ -104,6 +103,12 @@ impl Owner {
             Self::Unknown(None) => "of an unknown VM".to_owned(),
         })
     }
+}
+
+fn last_name(view: &View<'_>, vm: VmId) -> Result<Option<String>, ReadError> {
+    let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
+    let last = view.events(&EventQuery { subject, ..EventQuery::last(1) })?;
+    Ok(last.first().map(|event| &event.subject).map(Subject::name))
 }
 
 /// The disks that no VM of this node uses, each with the reason.

@@ -163,10 +163,11 @@ impl Records {
     }
 
     /// For each disk that a user has removed and that is still kept, the run time of its removal.
-    pub(super) fn removals(&self) -> Result<Vec<u64>> {
+    pub(super) fn removals(&self) -> Result<Vec<(u64, Option<VmId>)>> {
         let names = names_in(&self.0)?;
         let kept = names.iter().filter_map(|name| Which::of_file(name.strip_suffix(KEPT)?));
-        Ok(kept.filter_map(|(vm, which)| self.kept(vm, &which).removed_at).collect())
+        let kept = kept.map(|(vm, which)| self.kept(vm, &which));
+        Ok(kept.filter_map(|kept| Some((kept.removed_at?, kept.left_by))).collect())
     }
 
     pub(super) fn with_kept_disks(&self) -> Result<Vec<VmId>> {

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use waifud_control::ports::DisksError;
 use waifud_model::{
     command::Command,
+    ids::VmId,
     level,
     name::{PoolName, VmName},
     storage::{DiskSet, Erasure, StorageCommand},
@@ -53,14 +54,18 @@ impl NodeDisks {
         Ok(self.pools().await?.statuses().await.into_iter().filter(is_full).map(|pool| pool.settings.name).collect())
     }
 
+    /// Its owner has then erased the disks, so an older state could not bring the VM back either.
+    async fn was_deleted_for_good(&self, vm: VmId) -> Result<bool, DisksError> {
+        Ok(self.unused_disks.consensus.read(move |view| view.was_deleted_for_good(vm)).await?)
+    }
+
     async fn sweep_copies(&self, run_time: u64) -> Result<(), DisksError> {
         let jobs = self.unused_disks.storage.jobs().await?;
         for departure in &jobs.expendable_copies().await? {
             let full = self.full_pools().await?;
             let disks = if full.is_empty() { Vec::new() } else { jobs.pools.departed_disks(departure).await? };
             let vm = departure.vm;
-            // Its owner has erased the disks, so an older state could not bring the VM back either.
-            let is_requested = self.unused_disks.consensus.read(move |view| view.was_deleted_for_good(vm)).await?;
+            let is_requested = self.was_deleted_for_good(vm).await?;
             let is_in_the_way = disks.iter().any(|disk| full.contains(&disk.pool));
             if is_requested || is_in_the_way || self.left(departure.run_time, run_time).is_zero() {
                 jobs.pools.purge_departed(departure).await?;
@@ -72,16 +77,23 @@ impl NodeDisks {
 
     async fn sweep_removed(&self, run_time: u64) -> Result<(), DisksError> {
         let jobs = self.unused_disks.storage.jobs().await?;
-        let is_over = |removed_at: u64| self.left(removed_at, run_time).is_zero();
         let removals = jobs.pools.removals().await?;
-        if removals.is_empty() || (!removals.into_iter().any(is_over) && self.full_pools().await?.is_empty()) {
+        let mut erased_vms = BTreeSet::new();
+        for vm in removals.iter().filter_map(|(_, left_by)| *left_by) {
+            erased_vms.extend(self.was_deleted_for_good(vm).await?.then_some(vm));
+        }
+        let is_over = |removed_at: u64, left_by: Option<VmId>| {
+            self.left(removed_at, run_time).is_zero() || left_by.is_some_and(|vm| erased_vms.contains(&vm))
+        };
+        let is_any_over = removals.iter().any(|(at, left_by)| is_over(*at, *left_by));
+        if removals.is_empty() || (!is_any_over && self.full_pools().await?.is_empty()) {
             return Ok(());
         }
         let mut all = self.unused_disks.examine().await?;
         all.sort_by_key(|(disk, _)| disk.removed_at);
         for (disk, owner) in all {
             let (vm, Some(removed_at), Some(which)) = (disk.vm, disk.removed_at, &disk.which) else { continue };
-            let is_early = !is_over(removed_at);
+            let is_early = !is_over(removed_at, disk.left_by);
             if (is_early && !self.full_pools().await?.contains(&disk.pool)) || jobs.moves.of(vm).is_some() {
                 continue;
             }

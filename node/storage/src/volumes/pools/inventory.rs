@@ -59,8 +59,8 @@ impl Pools {
         self.items(Area::Deleted).await
     }
 
-    /// [`DiskFile::removed_at`] of all disks that have one. No pool is read for this.
-    pub async fn removals(&self) -> Result<Vec<u64>> {
+    /// [`DiskFile::removed_at`] and [`DiskFile::left_by`] of all removed disks. No pool is read for this.
+    pub async fn removals(&self) -> Result<Vec<(u64, Option<VmId>)>> {
         on_thread(&self.records, |records| records.removals()).await
     }
 
