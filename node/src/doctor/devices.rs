@@ -82,8 +82,8 @@ fn device(node: &Node, name: &DeviceName, source: &DeviceSource) -> Option<Findi
         (DeviceSource::Dir(path), _) if dirs::trusts_files(path) => Some(Finding::warning(
             Check::Other,
             format!("{name}: {path} is mounted without nosuid and nodev"),
-            "a guest could leave a program there that makes a user of the node root",
-            format!("mount --bind -o nosuid,nodev {path} {path}, and add that to /etc/fstab"),
+            dirs::DANGER,
+            dirs::remedy(path),
         )),
         _ => None,
     }

@@ -156,6 +156,7 @@ async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
 
     let shared = tempfile::tempdir_in("/var/tmp")?;
     assert_eq!(admin(cluster, &["device", "add", "files", "--node", "n1", "--dir", "/absent"])?.code, 2);
+    cluster.host(1).exec("mount", ["--rbind", "-o", "nosuid,nodev", text(shared.path()), text(shared.path())])?;
     ctl(cluster, &format!("device add files --node n1 --dir {}", text(shared.path())))?;
     for line in ["device list", "node show n1 -o json", "events --since 1h -o json", "doctor -o json"] {
         assert!(!team(line)?.out.contains(text(shared.path())), "{line}");

@@ -46,6 +46,14 @@ pub fn trusts_files(path: &str) -> bool {
     statvfs(path).is_ok_and(|system| !system.flags().contains(FsFlags::ST_NOSUID | FsFlags::ST_NODEV))
 }
 
+/// What follows if it does.
+pub const DANGER: &str = "a guest could leave a program in that directory that makes a user of the node root";
+
+pub fn remedy(path: &str) -> String {
+    let path = waifud_common::shell::quote(path);
+    format!("on the node, run mount --rbind -o nosuid,nodev {path} {path}, and add that mount to /etc/fstab")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -117,7 +117,11 @@ pub fn choose(
     own_dirs: &[PathBuf],
 ) -> Result<DeviceSource, (ProblemCode, String)> {
     if choice.kind == "dir" {
-        return dirs::choose(&choice.id, own_dirs).map(DeviceSource::Dir).map_err(|why| (ProblemCode::Invalid, why));
+        let path = dirs::choose(&choice.id, own_dirs).map_err(|why| (ProblemCode::Invalid, why))?;
+        if dirs::trusts_files(&path) {
+            return Err((ProblemCode::Invalid, format!("{}; {}", dirs::DANGER, dirs::remedy(&path))));
+        }
+        return Ok(DeviceSource::Dir(path));
     }
     let all = all();
     let is_it = |found: &&Found| {

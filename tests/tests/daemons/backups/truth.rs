@@ -28,7 +28,11 @@ async fn status_names_a_missing_target_and_left_out_devices() -> Result<()> {
     shows(&cluster, "backup status", "db\tn2\tok").await?;
 
     let shared = tempfile::tempdir_in("/var/tmp")?;
-    ctl(&cluster, &format!("device add media --node n2 --dir {}", shared.path().display()))?;
+    let dir = shared.path().display().to_string();
+    let add = format!("device add media --node n2 --dir {dir}");
+    refused(&cluster, &add, &format!("mount --rbind -o nosuid,nodev {dir} {dir}"))?;
+    cluster.host(2).exec("mount", ["--rbind", "-o", "nosuid,nodev", &dir, &dir])?;
+    ctl(&cluster, &add)?;
     ctl(&cluster, "set db --device media")?;
     shows(&cluster, "backup status", "db\tn2\tpartial").await?;
     shows(&cluster, "doctor", "backups leave out disks or directories of the host: db (media)").await?;
