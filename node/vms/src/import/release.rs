@@ -62,7 +62,7 @@ impl Jobs {
             return Err(JobError::DomainInTheWay(other.name.clone()));
         }
         if vm.desired != Desired::Stopped {
-            plan.changes.push("its guest is shut down and started again".to_owned());
+            plan.changes.push("its guest is shut down, by force if it ignores that, and started again".to_owned());
         }
         let places = self.final_places(vm).await?;
         self.plain_domain(vm, &places, &mut plan.changes).await?;

@@ -31,9 +31,6 @@ const TARGET_AWAY_FOR: Duration = Duration::from_mins(5);
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long a guest may take to shut down before its move is undone: as long as `waifuctl stop` waits.
-const STOPS_WITHIN: Duration = Duration::from_mins(5);
-
 /// How often to look whether the guest has shut down.
 const STOPPED_AGAIN: Duration = Duration::from_millis(250);
 
@@ -144,19 +141,14 @@ impl Migrator {
             Mode::Live if self.jobs.moves.of(vm.id).is_some() => self.end_sending(vm.id).await?,
             _ => self.jobs.hypervisor.find(vm.id).await?.map(|domain| domain.state),
         };
+        if migration.phase == MigrationPhase::Stopping {
+            run.attempt.stopping_for = run.stopping_since.get_or_insert_with(Instant::now).elapsed();
+        }
         let step = plan_move(migration, state, &run.attempt);
         let answer = std::mem::take(&mut run.attempt.target);
         match step {
             MoveStep::Copy => return self.copy(run, vm, migration).await,
             MoveStep::AskTarget => run.attempt.target = self.ask_target(vm.id, migration, run).await,
-            MoveStep::Wait
-                if migration.mode == Mode::Restart
-                    && migration.by.is_some()
-                    && run.stopping_since.get_or_insert_with(Instant::now).elapsed() > STOPS_WITHIN =>
-            {
-                let why = "its guest did not shut down; to cut its power, stop it with --force before you move it";
-                run.attempt.failure = Some(why.to_owned());
-            }
             MoveStep::Wait => sleep(if answer == TargetGuest::Silent { AGAIN } else { STOPPED_AGAIN }).await,
             MoveStep::Advance(phase) => return self.switch(run, vm, migration, phase).await,
             MoveStep::Undo(mut why) => {

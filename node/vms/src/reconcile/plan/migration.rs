@@ -2,6 +2,7 @@
 //! move itself.
 
 use super::{Hold, Observed, Plan, Step, word};
+use std::time::Duration;
 use waifud_hypervisor::{DomainState, OffReason};
 use waifud_model::{
     migration::{Migration, MigrationPhase, Mode},
@@ -27,6 +28,9 @@ pub(super) fn restrict(mut plan: Plan, vm: &Vm, seen: &Observed) -> Plan {
     plan
 }
 
+/// How long a guest may take to shut down before its move is undone: as long as `waifuctl stop` waits.
+const STOPS_WITHIN: Duration = Duration::from_mins(5);
+
 /// What the source has done for a move since its daemon started.
 #[derive(Debug, Clone, Default)]
 pub struct MoveAttempt {
@@ -38,6 +42,8 @@ pub struct MoveAttempt {
     pub copied: Option<MigrationPhase>,
     pub failure: Option<String>,
     pub target: TargetGuest,
+    /// How long ago the guest was asked to shut down.
+    pub stopping_for: Duration,
 }
 
 /// What the target has just said about the guest that was sent.
@@ -87,9 +93,46 @@ pub fn plan_move(migration: &Migration, state: Option<DomainState>, attempt: &Mo
         (Mode::Live, ..) => undo("the guest is off"),
         (Mode::Restart, MigrationPhase::Copying, _) if is_on && !is_copied => MoveStep::Copy,
         (Mode::Restart, MigrationPhase::Copying, _) => MoveStep::Advance(MigrationPhase::Stopping),
+        // A node that is being emptied cuts the power instead.
+        (Mode::Restart, ..) if is_on && migration.by.is_some() && attempt.stopping_for > STOPS_WITHIN => undo(
+            "its guest did not shut down, but may still do so, and then starts again; to cut its power, stop it with --force \
+             before you move it",
+        ),
         (Mode::Restart, ..) if is_on => MoveStep::Wait,
         _ if is_on => undo("the guest was started"),
         _ if is_copied => MoveStep::Advance(MigrationPhase::Switched),
         _ => MoveStep::Copy,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waifud_model::{
+        command::Actor,
+        ids::{NodeId, TaskId},
+    };
+
+    #[test]
+    fn move_of_a_person_gives_up_on_a_guest_that_stays_on() {
+        let to = NodeId::from_random(2);
+        let step = |by, stopping_for| {
+            let migration = Migration {
+                id: TaskId::from_random(1),
+                to,
+                to_name: "n2".parse().unwrap(),
+                phase: MigrationPhase::Stopping,
+                mode: Mode::Restart,
+                pool: None,
+                without_snapshots: false,
+                rate: None,
+                by,
+            };
+            plan_move(&migration, Some(DomainState::Running), &MoveAttempt { stopping_for, ..MoveAttempt::default() })
+        };
+        let person = Some(Actor::Local { node: to, uid: 0 });
+        assert_eq!(step(person.clone(), STOPS_WITHIN), MoveStep::Wait);
+        assert!(matches!(step(person, STOPS_WITHIN * 2), MoveStep::Undo(_)));
+        assert_eq!(step(None, STOPS_WITHIN * 2), MoveStep::Wait);
     }
 }
