@@ -36,6 +36,8 @@ pub struct Forwarded {
     pub vms: Vec<Arc<Vm>>,
     /// The VM that it names, even if that has no card in the cluster's network.
     pub named: Option<Arc<Vm>>,
+    /// Whether its clients from outside get into a closed VM without a rule.
+    pub passes_rules: bool,
 }
 
 impl Forwards {
@@ -51,6 +53,7 @@ impl Forwards {
         let needs_all = forwards.iter().any(|forward| matches!(forward.target, ForwardTarget::Labels(_)));
         let all = if needs_all { view.vms_brief()? } else { Vec::new() };
         let all: Vec<_> = all.into_iter().map(|brief| Arc::new(brief.vm)).collect();
+        let (settings, level) = (view.settings()?, view.level()?);
         let with_vms = |forward: Forward| {
             let named = match forward.target {
                 ForwardTarget::Vm(id) => view.vm(id)?.map(|vm| Arc::new(VmBrief::from(vm).vm)),
@@ -58,7 +61,7 @@ impl Forwards {
             };
             let candidates = if named.is_some() { named.as_slice() } else { &all };
             let vms = candidates.iter().filter(|vm| forward.reaches(vm)).cloned().collect();
-            Ok(Forwarded { forward, vms, named })
+            Ok(Forwarded { passes_rules: settings.passes_rules(&forward, level), forward, vms, named })
         };
         Ok(Self {
             all: forwards.into_iter().map(with_vms).collect::<Result<_, ReadError>>()?,

@@ -1,6 +1,6 @@
 //! What an administrator sets for the whole cluster, or for one node. It needs feature level 4.
 
-use crate::{firewall::StorageAccess, hardware::TimeZone, size::ByteSize};
+use crate::{firewall::StorageAccess, forward::Forward, hardware::TimeZone, ids::ForwardId, level, size::ByteSize};
 use serde::{Deserialize, Serialize};
 
 pub const DISK_FACTOR_MAX: u32 = 100;
@@ -14,6 +14,18 @@ pub struct ClusterSettings {
     /// The VMs that may use the servers of pools and targets. Since feature level 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub storage_access: Vec<StorageAccess>,
+    /// The forwards that admitted everyone to a closed VM when the feature level rose to 5. They keep their clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_forwards: Vec<ForwardId>,
+}
+
+impl ClusterSettings {
+    /// Whether a forward's clients from outside get into a closed VM without a rule.
+    pub fn passes_rules(&self, forward: &Forward, level: u32) -> bool {
+        !forward.from.is_empty()
+            || level < level::FIFTH
+            || (!self.open_forwards.is_empty() && self.open_forwards.contains(&forward.id()))
+    }
 }
 
 /// How a node promises more than it has.

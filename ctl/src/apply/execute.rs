@@ -99,8 +99,8 @@ struct StepError {
 /// Executes the plan, then waits for the results unless `--no-wait` was given.
 pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>, Vec<Exit>) {
     let mut started = Vec::new();
-    let new_rules = rules::request(&plan);
-    let mut rules_added = None;
+    let (new_rules, old_rules) = (rules::request(&plan), rules::deletion(&plan));
+    let (mut rules_added, mut rules_deleted) = (None, None);
     for Step { object, action, notes } in plan.steps {
         let (word, fields) = (action.word(), action.details().0.to_vec());
         let end = match action {
@@ -112,12 +112,16 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
                 let message = "it stays, because the new rules cannot be added".to_owned();
                 Err(report_failure(context, &object, &Failure::Ended { exit: Exit::Failed, message, hint: None }))
             }
-            Action::Rule { .. } => {
-                if rules_added.is_none() {
-                    let added = rules::add(context, &new_rules).await;
-                    rules_added = Some(added.map_err(|failure| report_failure(context, &object, &failure)));
+            Action::Rule { .. } | Action::DeleteRule { .. } => {
+                let (request, sent) = match action {
+                    Action::Rule { .. } => (&new_rules, &mut rules_added),
+                    _ => (&old_rules, &mut rules_deleted),
+                };
+                if sent.is_none() {
+                    let changed = rules::send(context, request).await;
+                    *sent = Some(changed.map_err(|failure| report_failure(context, &object, &failure)));
                 }
-                rules_added.clone().transpose().map(|_| None)
+                sent.clone().transpose().map(|_| None)
             }
             action if action.sets_labels() && matches!(rules_added, Some(Err(_))) => {
                 let message = rules::WITHOUT_RULES.to_owned();
@@ -177,8 +181,11 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
             context.progress.done(&format!("forward {} is deleted", forward.opening), "");
             Ok(None)
         }
-        Action::DeleteRule { id } => rules::delete(context, id).await.map(|()| None),
-        Action::Rule { .. } | Action::Unchanged | Action::Surplus { .. } | Action::Cannot { .. } => Ok(None),
+        Action::Rule { .. }
+        | Action::DeleteRule { .. }
+        | Action::Unchanged
+        | Action::Surplus { .. }
+        | Action::Cannot { .. } => Ok(None),
     }
 }
 

@@ -123,7 +123,7 @@ pub(crate) enum Action {
         forward: Box<Forward>,
         is_in_the_way: bool,
     },
-    /// Deletes a rule that no file has, after the new ones are added.
+    /// Deletes a rule that no file has, in one request with the others, after the new ones are added.
     DeleteRule {
         id: RuleId,
     },
@@ -213,7 +213,15 @@ impl Plan {
     /// The question to confirm deletions and lost protections; none if the plan has neither.
     pub(crate) fn question(&self) -> Option<String> {
         let lost: Vec<_> = self.steps.iter().filter_map(|step| step.action.loses(&step.object)).collect();
-        let deletions = (!lost.is_empty()).then(|| format!("Delete {}?", lost.join("; ")));
+        let has_data = |step: &Step| match &step.action {
+            Action::Change { difference, .. } => !difference.lost.is_empty(),
+            action => matches!(action, Action::Delete { .. }),
+        };
+        let undo = match self.steps.iter().any(has_data) {
+            true => "Only VMs and disks can be brought back, for a limited time.",
+            false => "This cannot be undone.",
+        };
+        let deletions = (!lost.is_empty()).then(|| format!("Delete {}? {undo}", lost.join("; ")));
         let losses = self.steps.iter().flat_map(|step| step.action.losses()).map(|loss| loss.text.as_str());
         let losses = Vec::from_iter(losses).join("; ");
         let losses = (!losses.is_empty()).then(|| format!("Go on, although {losses}?"));

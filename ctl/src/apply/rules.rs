@@ -13,7 +13,7 @@ use waifud_api::{
     firewall::NetRulesChange,
     vm_change::Loss,
 };
-use waifud_model::{firewall::Rule, ids::RuleId};
+use waifud_model::firewall::Rule;
 
 pub(super) const WITHOUT_RULES: &str = "it may need the new rules, which cannot be added";
 
@@ -33,14 +33,22 @@ pub(super) async fn plan(context: &Context, network: &Network, plan: &mut Plan) 
     }
     // The dry runs of the VMs have not counted the new rules, which close them before they change.
     for step in &mut plan.steps {
-        let Action::Change { wanted, difference, .. } = &mut step.action else { continue };
+        let Action::Change { wanted, vm, difference, .. } = &mut step.action else { continue };
         if let Some(labels) = &wanted.document.labels
             && network.wanted_rules.iter().any(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels))
         {
             difference.losses.retain(|loss| loss.of != Loss::RULES);
             difference.update.confirm_losses = !difference.losses.is_empty();
         }
-        difference.update.confirm_losses |= difference.update.bridges.iter().flatten().next().is_some();
+        let labels = wanted.document.labels.as_ref().unwrap_or(&vm.labels);
+        if vm.hardware.bridges.is_empty()
+            && difference.update.bridges.as_ref().is_some_and(|bridges| !bridges.is_empty())
+            && network.wanted_rules.iter().any(|rule| rule.guards(&vm.labels) && rule.guards(labels))
+            && difference.losses.iter().all(|loss| loss.of != Loss::LAN)
+        {
+            difference.losses.push(Loss::of_lan(&vm.name));
+            difference.update.confirm_losses = true;
+        }
     }
     let is_new = |step: &&mut Step| matches!(step.action, Action::Rule { .. });
     match context.client.change_net_rules(&request, true, &IdempotencyKey::random()).await {
@@ -77,16 +85,18 @@ pub(super) fn request(plan: &Plan) -> NetRulesChange {
     NetRulesChange { add: new.collect(), delete: Vec::new() }
 }
 
-pub(super) async fn add(context: &Context, request: &NetRulesChange) -> Result<(), Failure> {
-    let key = IdempotencyKey::random();
-    let added = context.value(wait::accepted(context.client.change_net_rules(request, false, &key)).await?);
-    added.rules.iter().for_each(|rule| context.progress.done(&format!("rule {} is added", rule.text), ""));
-    Ok(())
+/// The request for all rules that a plan deletes.
+pub(super) fn deletion(plan: &Plan) -> NetRulesChange {
+    let old = plan.steps.iter().filter_map(|step| match step.action {
+        Action::DeleteRule { id } => Some(id),
+        _ => None,
+    });
+    NetRulesChange { add: Vec::new(), delete: old.collect() }
 }
 
-pub(super) async fn delete(context: &Context, id: RuleId) -> Result<(), Failure> {
-    let (request, key) = (NetRulesChange { add: Vec::new(), delete: vec![id] }, IdempotencyKey::random());
-    let deleted = context.value(wait::accepted(context.client.change_net_rules(&request, false, &key)).await?);
-    deleted.rules.iter().for_each(|rule| context.progress.done(&format!("rule {} is deleted", rule.text), ""));
+pub(super) async fn send(context: &Context, request: &NetRulesChange) -> Result<(), Failure> {
+    let (key, done) = (IdempotencyKey::random(), if request.add.is_empty() { "deleted" } else { "added" });
+    let changed = context.value(wait::accepted(context.client.change_net_rules(request, false, &key)).await?);
+    changed.rules.iter().for_each(|rule| context.progress.done(&format!("rule {} is {done}", rule.text), ""));
     Ok(())
 }

@@ -30,7 +30,7 @@ pub(crate) enum Command {
   waifuctl net allow app=dns 53 53/udp --from env=prod --from env=test
   waifuctl net allow app=db all --from app=db --dry-run",
         after_help = "A VM that no rule is for stays open. Connections that a node opens always pass, and so do \
-                      forwards from outside."
+                      those from the networks that a forward names with --from."
     )]
     Allow(AllowArgs),
     /// Keep VMs apart that have different values of a label

@@ -73,7 +73,7 @@ pub(crate) fn with_access(details: Details, access: &VmAccess, style: &Style) ->
         line(style.words(group.vms.iter().take(NAMES_MAX)) + &more, &group.ports)
     });
     let networks = access.networks.iter().map(|open| line(open.network.to_string(), &open.ports));
-    let always = "the nodes, and the clients of its forwards".to_owned();
+    let always = "the nodes, and the networks that its forwards name".to_owned();
     let lan = access.in_lan.then(|| "the LAN, through a card that rules do not cover".to_owned());
     let shut_out = (access.shut_out > 0).then(|| format!("{} of the other VMs", access.shut_out));
     details.with_each("reached by", vms.chain(networks).chain([always]).chain(lan)).with_some("closed to", shut_out)

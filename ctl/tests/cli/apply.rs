@@ -142,7 +142,7 @@ async fn prune_deletes_labelled_vms_after_confirmation() {
         ! vm safe   cannot be done
             it is not in any file, but cannot be deleted: safe is protected [protected]
         1 to delete, 1 unchanged, 1 that cannot be done
-        error: Delete vm web-1 on n2 with its disks? There is no terminal to ask on: use --yes to confirm
+        error: Delete vm web-1 on n2 with its disks? Only VMs and disks can be brought back, for a limited time. There is no terminal to ask on: use --yes to confirm
     "#]]
     .assert_eq(&format!("{}\n{}{}", asked.code, asked.out, asked.err));
     assert_eq!(cluster.kept().vms.len(), 4);

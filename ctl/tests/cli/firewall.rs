@@ -136,7 +136,7 @@ async fn list_and_show_have_expiry_and_access() {
         outside     internet
         rules       allow app=db 5432/tcp from app=web
         reached by  web-1,web-2: 5432/tcp
-                    the nodes, and the clients of its forwards
+                    the nodes, and the networks that its forwards name
         closed to   3 of the other VMs"#]].assert_eq(&lines(run(&fake, "show db-1").await).1);
     assert_eq!(lines(run(&fake, "show old").await), (0, String::new()));
 }

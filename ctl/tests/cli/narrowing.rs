@@ -218,3 +218,13 @@ async fn losing_a_protection_needs_a_yes() {
     let with_rule = files(&[moved, "{kind: rule, to: {app: sql}, ports: 22}"]).apply(&fake, &[]).await;
     assert!(!with_rule.err.contains("although"), "{with_rule:?}");
 }
+
+#[tokio::test]
+async fn card_in_the_lan_beside_a_new_rule_needs_a_yes() {
+    let bridged = "{kind: vm, name: db, bridges: [br0]}";
+    let (_, fake) = with(&[DB]).await;
+    let asked = files(&[bridged, NARROW]).apply(&fake, &[]).await;
+    assert!(asked.code == 2 && asked.err.contains("this opens db to the LAN"), "{}", asked.err);
+    let unrelated = files(&[bridged, "{kind: rule, to: {app: web}, ports: 80}"]).apply(&fake, &["--no-wait"]).await;
+    assert_eq!(unrelated.code, 0, "{}", unrelated.err);
+}

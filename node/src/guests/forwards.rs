@@ -257,6 +257,7 @@ impl Service {
             Entry {
                 elsewhere: one.vms.iter().filter(|vm| stays && vm.node != self.me).map(|vm| vm.ip).collect(),
                 forward: one.forward.clone(),
+                passes_rules: one.passes_rules,
                 receivers: one.receivers(observed).iter().map(|vm| vm.ip).collect(),
                 leader: leader.filter(|leader| members.contains(leader)),
                 interface: one.forward.at.and_then(|at| host.towards(at)).map(str::to_owned),

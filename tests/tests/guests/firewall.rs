@@ -99,9 +99,22 @@ fn only_what_a_rule_allows_gets_in(cluster: &Cluster, db: &Guest, guests: [&Gues
     }
     assert!(guest_fetches(&mut Shell::open(cluster, db)?, "192.0.2.1:8080"), "its own forward");
     for node in 1..CLIENT {
-        assert!(fetches(cluster.host(node), &db.ip) && fetches(client, &format!("192.0.2.{node}:8080")));
+        assert!(fetches(cluster.host(node), &db.ip), "from n{node}");
     }
-    Ok(())
+    let through_forward = |passes| {
+        for node in 1..CLIENT {
+            becomes("the forward", passes, || fetches(client, &format!("192.0.2.{node}:8080")))?;
+            assert_eq!(run(cluster, &format!("net check 192.0.2.{CLIENT} 192.0.2.{node} 8080")).is_ok(), passes);
+        }
+        anyhow::Ok(())
+    };
+    through_forward(false)?;
+    run(cluster, "net allow app=db 80 --from 192.0.2.0/24")?;
+    through_forward(true)?;
+    run(cluster, "net rule delete app=db 80 --from 192.0.2.0/24")?;
+    through_forward(false)?;
+    run(cluster, "net forward add db 8080:80 --from 0.0.0.0/0 --replace --yes")?;
+    through_forward(true)
 }
 
 fn rules_return_after_a_flush(cluster: &Cluster, db: &Guest) -> Result<()> {

@@ -149,6 +149,12 @@ impl Loss {
     pub const BACKUPS: &str = "backups";
     /// The field of [`VmUpdate`] that a refusal names.
     pub const CONFIRMATION: &str = "confirm_losses";
+
+    /// What a VM with rules loses by its first card in the LAN.
+    pub fn of_lan(vm: impl std::fmt::Display) -> Self {
+        let text = format!("this opens {vm} to the LAN, because its firewall rules do not cover a card there");
+        Self { of: Self::LAN.to_owned(), text }
+    }
 }
 
 /// Distinguishes `null` from a missing field, which serde alone treats alike.

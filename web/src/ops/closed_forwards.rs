@@ -1,7 +1,6 @@
-//! Forwards that admit everyone to a port which the firewall closes. Connections from outside pass the rules, so only a
-//! forward's own networks limit them.
+//! Forwards that name no networks, and lead to a port which the firewall closes.
 //!
-//! A new one is refused. One that is older than the rule stays, because closing it would cut off its clients, and is reported.
+//! A new one is refused. One that is older than the rule is reported, because it now admits only the clients that a rule allows.
 
 use crate::{app::App, problem::Failure};
 use std::sync::Arc;
@@ -41,11 +40,11 @@ pub(super) async fn refuse(app: &App, forward: &Forward, new_vm: Option<Vm>) -> 
     Err(ControlError::Field { field, why }.into())
 }
 
-/// Names the forwards that pass the firewall after a change of its rules, and did not before.
+/// Names the forwards whose port a change of the rules closes.
 pub(super) async fn after_change(app: &App, before: &[Rule], after: &[Rule]) -> Result<Vec<String>, Failure> {
     let forwards = app.consensus.read(Forwards::read).await?;
     let new = forwards.all.iter().filter(|one| closed_target(one, before).is_none());
-    Ok(new.filter_map(|one| passing(one, after)).map(|seen| format!("{seen}; {REMEDY}")).collect())
+    Ok(new.filter_map(|one| conflict(one, after)).map(|seen| format!("{seen}; {REMEDY}")).collect())
 }
 
 /// The doctor's warnings about the forwards to this node's VMs.
@@ -55,14 +54,18 @@ pub(crate) async fn findings(app: &App, scope: &Scope) -> Result<Vec<Finding>, F
         one.vms.retain(|vm| vm.node == app.node && scope.has(&vm.spec.labels));
         !one.vms.is_empty()
     });
-    let means = "the rules do not limit who connects through a forward from outside";
+    let means = "the forward and the rules do not agree on who may connect";
     let warning = |seen| Finding::warning(Check::Other, seen, means, REMEDY).about("open forwards");
-    Ok(forwards.all.iter().filter_map(|one| passing(one, &rules)).map(warning).collect())
+    Ok(forwards.all.iter().filter_map(|one| conflict(one, &rules)).map(warning).collect())
 }
 
-fn passing(forwarded: &Forwarded, rules: &[Rule]) -> Option<String> {
+fn conflict(forwarded: &Forwarded, rules: &[Rule]) -> Option<String> {
     let closed = closed_target(forwarded, rules)?;
-    Some(format!("the forward {} admits everyone to {closed}, which the firewall closes", forwarded.forward.opening()))
+    let opening = forwarded.forward.opening();
+    Some(match forwarded.passes_rules {
+        true => format!("the forward {opening} admits everyone to {closed}, which the firewall closes"),
+        false => format!("the firewall closes {closed}, so the forward {opening} admits only what a rule allows"),
+    })
 }
 
 /// The first closed VM to which it admits everyone. Its labels stand for the VMs that do not exist yet.

@@ -73,7 +73,7 @@ fn effects(rules: &[Rule], with: &Seen, without: &Seen, are_deleted: bool) -> Ve
     let mut notes = Vec::from_iter(closed.map(|vms| match are_deleted {
         true => format!("this leaves {vms} without a rule, and so open on every port"),
         false => {
-            format!("this closes {vms}: only what rules allow gets in, beside the nodes and forwards from outside")
+            format!("this closes {vms}: only what rules allow gets in, beside the nodes and the networks that a forward names")
         }
     }));
     for rule in rules {
@@ -179,8 +179,7 @@ pub(crate) async fn losses(
         }
     }
     if joins_lan && rules.iter().any(|rule| rule.guards(before) && rule.guards(after)) {
-        let text = format!("this opens {name} to the LAN, because its firewall rules do not cover a card there");
-        found.push(Loss { of: Loss::LAN.to_owned(), text });
+        found.push(Loss::of_lan(name));
     }
     Ok(found)
 }

@@ -29,7 +29,7 @@ pub(super) async fn list(Viewer(caller): Viewer, State(app): State<App>) -> Resu
 /// Add or delete rules of the firewall.
 ///
 /// A VM that a rule has as its target accepts only what rules allow. Connections that a node opens always pass, and so do
-/// forwards from outside. A token with a scope cannot change rules.
+/// those from the networks that a forward names. A token with a scope cannot change rules.
 #[utoipa::path(post, path = "/api/v1/net/rules", tag = "net", operation_id = "change_net_rules",
     params(DryRunQuery), request_body = NetRulesChange, responses((status = 200, body = NetRulesChanged)))]
 pub(super) async fn change(

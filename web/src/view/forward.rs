@@ -15,7 +15,7 @@ use waifud_model::{forward::ForwardTarget, ids::NodeId, scope::Scope, vm::Vm};
 /// those of that VM.
 pub(crate) fn list(forwards: &Forwards, observed: &Observed, scope: &Scope, of: Option<&Vm>) -> Vec<wire::Forward> {
     let holders = forwards.holders(observed);
-    let is_listed = |Forwarded { forward, vms, named }: &&Forwarded| {
+    let is_listed = |Forwarded { forward, vms, named, .. }: &&Forwarded| {
         let mut vms = vms.iter().chain(named);
         match (of, &forward.target) {
             (Some(of), _) => vms.any(|vm| vm.id == of.id),

@@ -11,9 +11,10 @@ use std::{
     sync::Arc,
 };
 use waifud_api::firewall::{NetCheck, NetCheckQuery};
-use waifud_control::{error::ControlError, ports::Observed};
+use waifud_control::{error::ControlError, further_addresses, ports::Observed};
 use waifud_model::{
-    firewall::{Decision, Knock, Outside, Reason, StorageAccess, spelled},
+    cluster_settings::ClusterSettings,
+    firewall::{Decision, Knock, Outside, Reason, spelled},
     forward::{Forward, ForwardTarget},
     mesh::NetPeer,
     node::Node,
@@ -22,6 +23,8 @@ use waifud_model::{
     state::ClusterInfo,
     vm::{Desired, Vm},
 };
+
+const FROM_NODE: &str = "connections that a node opens always pass";
 
 /// All that an answer is made from.
 struct World {
@@ -33,7 +36,7 @@ struct World {
     nodes: Vec<Node>,
     laptops: Vec<NetPeer>,
     forwards: Vec<Forward>,
-    storage_access: Vec<StorageAccess>,
+    settings: ClusterSettings,
 }
 
 fn yes(reason: impl Into<String>) -> NetCheck {
@@ -61,7 +64,7 @@ pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Res
             nodes: view.nodes()?,
             laptops: view.net_peers()?,
             forwards: view.forwards()?,
-            storage_access: view.settings()?.storage_access,
+            settings: view.settings()?,
         })
     });
     let world = world.await?;
@@ -79,11 +82,17 @@ pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Res
     let Some(mut check) = check else {
         return Err(ControlError::Field { field: "to", why: "at least one end must be a VM".to_owned() }.into());
     };
-    nodes.extend([from, to].iter().filter_map(|end| match end {
+    nodes.extend([&from, &to].into_iter().filter_map(|end| match end {
         End::Vm(vm) => Some(vm.node),
         End::Node(node, _) => Some(node.id),
         End::Address(_) => None,
     }));
+    if let (Ok(address), End::Vm(vm)) = (query.to.parse::<Ipv4Addr>(), &to)
+        && address != vm.ip
+        && !further_addresses::answers(vm, address, &world.observed)
+    {
+        check = provided(check, Some(format!("{} takes the address {address}", vm.name)));
+    }
     if let Some(note) = behind(app, Some(&nodes)).await? {
         check = NetCheck { note: Some(note), command: None, ..check };
         check = provided(check, Some("the hosts on its way are up".to_owned()));
@@ -120,7 +129,12 @@ impl World {
                 // Its own node translates the address, even if another host holds it.
                 End::Vm(_) => self.direct(from, &End::Vm(vm.clone().into()), knock)?,
                 _ if matches!(to, End::Address(at) if !self.is_held(*at)) => no("no live host can hold that address"),
-                _ => self.is_off(vm).map_or_else(|| yes("forwards from outside always pass"), no),
+                _ if let Some(off) = self.is_off(vm) => no(off),
+                End::Node(node, _) if matches!(to, End::Node(own, _) if own.id == node.id) => yes(FROM_NODE),
+                _ if let Some(client) = client.filter(|_| !self.settings.passes_rules(forward, self.level)) => {
+                    self.by_rules((&End::Address(client), client), (&End::Vm(vm.clone().into()), vm.ip), knock)
+                }
+                _ => yes("it admits that address, whatever the rules allow"),
             };
             Some(NetCheck { reason: format!("the forward {opening} leads to {}; {}", vm.name, check.reason), ..check })
         };
@@ -148,7 +162,7 @@ impl World {
             (End::Node(node, _), End::Vm(_)) if node.is_witness() => {
                 no(format!("{} is a witness, which is not in the VMs' network", node.name))
             }
-            (End::Node(..), End::Vm(_)) => yes("connections that a node opens always pass"),
+            (End::Node(..), End::Vm(_)) => yes(FROM_NODE),
             (End::Vm(vm), End::Node(node, address)) => self.towards_node(vm, node, *address, knock),
             (End::Vm(vm), End::Vm(other)) => self.by_rules((from, vm.ip), (to, other.ip), knock),
             (End::Vm(vm), End::Address(address)) => self.towards_outside(vm, *address, knock),

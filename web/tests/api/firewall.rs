@@ -41,7 +41,7 @@ async fn changes_say_which_vms_they_close_and_open() {
     let node = &cluster.nodes[0];
     bearer(node, r#"{"role":"operator","scope":{"team":"shop"}}"#).await;
     expect![[r#"
-        this closes db: only what rules allow gets in, beside the nodes and forwards from outside
+        this closes db: only what rules allow gets in, beside the nodes and the networks that a forward names
         this isolates db, shop, web; a VM without the label team is kept apart from none
         no VM has app=mail yet
         this admits shop, whose labels a token for team=shop could choose until now
@@ -92,7 +92,7 @@ async fn check_names_what_decides_and_hides_other_scopes() {
         {"allowed":true,"condition":"its node has not closed that address","reason":"no rule is in its way"}
         {"allowed":true,"reason":"the forward 8000/tcp leads to db; by the rule \"allow app=db 5432/tcp from app=web\""}
         {"allowed":false,"reason":"the forward 8000/tcp leads to db; the rule \"isolate team\" keeps shop and db apart","note":"to allow it","command":"waifuctl net allow app=db,team=web 5432/tcp --from app=web,team=shop"}
-        {"allowed":true,"reason":"the forward 8000/tcp leads to db; forwards from outside always pass"}
+        {"allowed":true,"reason":"the forward 8000/tcp leads to db; it admits that address, whatever the rules allow"}
     "#]].assert_eq(&said);
     expect![[r#"[{"ports":["5432/tcp"],"vms":["web"]}]"#]]
         .assert_eq(&node.get("/api/v1/vms/db/access").await.json()["vms"].to_string());

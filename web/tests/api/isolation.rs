@@ -90,7 +90,7 @@ async fn check_says_yes_only_where_packets_arrive() {
         192.0.2.254 web 8080: false | the node of web refuses 192.0.2.254, which is not in [network] no_masquerade | its forward is at 8080/tcp of the hosts' addresses
         10.1.0.9 web.waifu.internal 80: true | 10.1.0.9 has a route to 10.77.0.2 | no rule is in its way
         10.77.255.9 web 80: false | no VM and no laptop has 10.77.255.9 | its forward is at 8080/tcp of the hosts' addresses
-        192.0.2.254 192.0.2.1 8080: true | the forward 8080/tcp leads to web; forwards from outside always pass
+        192.0.2.254 192.0.2.1 8080: true | the forward 8080/tcp leads to web; no rule is in its way
         192.0.2.254 192.0.2.1 8099: false | the forward 8099/tcp leads to off; off does not run; its state is stopped
         web off 80: false | off does not run; its state is stopped | while it runs, this passes: no rule is in its way
         web 192.0.2.60 7443: false | 192.0.2.60 is a floating address, where VMs reach only the forwards to VMs

@@ -96,7 +96,7 @@ async fn forward_to_a_closed_port_needs_networks() {
     let new = web_vm("new", value!({ "labels": { "app": "db" }, "forwards": ["2201:22"] }));
     said += &outcome(&node.post("/api/v1/vms", &new).await);
     expect![[r#"
-        "the forward 2200/tcp admits everyone to db, which the firewall closes; add it again with waifuctl net forward add … --from NETWORK --replace"
+        "the firewall closes db, so the forward 2200/tcp admits only what a rule allows; add it again with waifuctl net forward add … --from NETWORK --replace"
         from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
         from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
         from: the firewall closes app=db,env=later, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
@@ -106,8 +106,41 @@ async fn forward_to_a_closed_port_needs_networks() {
         from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
         forwards: the firewall closes new, but this forward would admit everyone; create the VM without this forward, and add it with the networks that may connect, or add a rule that allows 22/tcp from anywhere
         "warning": "no backup: db"
-        "warning": "the forward 2200/tcp admits everyone to db, which the firewall closes"
+        "warning": "the firewall closes db, so the forward 2200/tcp admits only what a rule allows"
     "#]].assert_eq(&(said + &warnings(node).await));
+}
+
+#[tokio::test]
+async fn rules_close_older_forwards_except_those_open_at_the_upgrade() {
+    let cluster = Cluster::before_upgrade(1, 4).await;
+    let node = &cluster.nodes[0];
+    let db = web_vm("db", value!({ "labels": { "app": "db" }, "forwards": ["2200:22", "8080:80"] }));
+    assert!(node.post("/api/v1/vms", &db).await.status.is_success());
+    let open = node.post(RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80"}]}"#).await.json()["rules"][0]["id"].clone();
+    node.post(RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80","from_network":"10.1.0.0/24"}]}"#).await;
+    let admitted = async || {
+        let mut all = Vec::new();
+        for (from, port) in [("9.9.9.9", 2200), ("9.9.9.9", 8080), ("10.1.0.9", 8080)] {
+            let check = node.get(&format!("/api/v1/net/check?from={from}&to=n1&port={port}")).await.json();
+            all.push(check["allowed"].as_bool().unwrap());
+        }
+        all
+    };
+    node.upgrade().await;
+    assert_eq!(admitted().await, [true, true, true]);
+    node.post(RULES, &value!({ "delete": [open] }).to_string()).await;
+    assert_eq!(admitted().await, [true, false, true]);
+    expect![[r#"
+        "warning": "no backup: db"
+        "warning": "the forward 2200/tcp admits everyone to db, which the firewall closes"
+        "warning": "the firewall closes db, so the forward 8080/tcp admits only what a rule allows"
+    "#]]
+    .assert_eq(&warnings(node).await);
+
+    let limited = r#"{"vm":"db","ports":"2200:22","from":["10.1.0.0/24"]}"#;
+    assert!(node.post(&format!("{FORWARDS}?replace=true"), limited).await.status.is_success());
+    assert_eq!(admitted().await, [false, false, true]);
+    assert!(node.app.consensus.read(|view| view.settings()).await.unwrap().open_forwards.is_empty());
 }
 
 #[tokio::test]
@@ -166,6 +199,16 @@ async fn backups_in_one_target_hide_no_overdue_other() {
     let damage = BackupCommand::Verify("f".repeat(64).parse().unwrap(), Verdict::Damaged(Damage::Vanished));
     node.propose_as(Actor::Node(node.app.node), "damage", Command::Backup(damage)).await;
     assert_eq!(node.get("/api/v1/backup-status").await.json()[0]["state"], "overdue");
+}
+
+#[tokio::test]
+async fn advised_schedule_names_its_target() {
+    let cluster = with_db(value!({})).await;
+    let node = &cluster.nodes[0];
+    add_target(node, "cellar").await;
+    add_target(node, "far").await;
+    let report = node.get("/api/v1/nodes/n1/doctor").await;
+    assert!(report.text().contains("--all --every 1d --keep 7d,4w,6mo --target cellar"), "{}", report.text());
 }
 
 #[tokio::test]

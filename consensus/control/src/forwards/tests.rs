@@ -51,7 +51,7 @@ impl World {
             ..NodeSeen::default()
         };
         let forward = Forward { target, at: Some(AT), ports: ports.parse().ok(), from: BTreeSet::new() };
-        let all = vec![Forwarded { forward, vms: (1..=vms).map(vm).collect(), named: None }];
+        let all = vec![Forwarded { forward, vms: (1..=vms).map(vm).collect(), named: None, passes_rules: false }];
         let hosts = (1..=3).map(|n| (node(n), format!("n{n}").parse().unwrap())).collect();
         let nodes = (1..=3).map(|n| (node(n), Arc::new(seen(n)))).collect();
         Self(Forwards { all, hosts }, Observed { nodes, ..Observed::default() })

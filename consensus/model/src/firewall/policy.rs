@@ -22,11 +22,10 @@ use std::{
 
 type Addresses = BTreeSet<Ipv4Addr>;
 
-/// What is not the internet: private networks, those of carriers and Tailscale, and those that no router forwards (RFC 6890).
-const NEAR: [([u8; 4], u8); 9] = [
+/// What is not the internet, beside the range of carriers and Tailscale: private networks, and those that no router forwards (RFC 6890).
+const NEAR: [([u8; 4], u8); 8] = [
     ([0, 0, 0, 0], 8),
     ([10, 0, 0, 0], 8),
-    ([100, 64, 0, 0], 10),
     ([127, 0, 0, 0], 8),
     ([169, 254, 0, 0], 16),
     ([172, 16, 0, 0], 12),
@@ -168,7 +167,7 @@ impl Policy {
         Self { guests, selections, barriers }
     }
 
-    /// Whether a connection passes, unless a node opens it or it comes from outside through a forward: those always do.
+    /// Whether a connection passes, unless a node opens it or a forward names its network: those always do.
     pub fn decide(&self, from: Ipv4Addr, to: Ipv4Addr, knock: Knock) -> Decision<'_> {
         let mut needed = Vec::new();
         for barrier in self.between(from, to) {
@@ -223,7 +222,9 @@ fn source_key(labels: &Labels) -> String {
 }
 
 fn near() -> impl Iterator<Item = Ipv4Net> {
-    NEAR.into_iter().map(|(address, prefix)| Ipv4Net::new_assert(address.into(), prefix))
+    NEAR.into_iter()
+        .map(|(address, prefix)| Ipv4Net::new_assert(address.into(), prefix))
+        .chain([crate::network::TAILNET])
 }
 
 fn common(one: Service, other: Service) -> Option<Service> {

@@ -6,7 +6,7 @@ use super::{
         rows, rules,
         stop::{Halt, Stop},
     },
-    FEATURE_LEVEL, Work, cas, nodes, power,
+    FEATURE_LEVEL, Work, cas, forwards, nodes, power,
 };
 use waifud_model::{
     command::{InitCluster, Reply},
@@ -60,6 +60,9 @@ pub(super) fn raise_level(work: &mut Work<'_>, wanted: u32) -> Result<Reply, Sto
     }
     if wanted == level::FOURTH {
         work.db.execute_batch(include_str!("../schema_4.sql"))?;
+    }
+    if wanted == level::FIFTH {
+        forwards::keep_open(work)?;
     }
     let changes = Changes::none().diff("feature_level", &current, &wanted);
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;

@@ -7,6 +7,7 @@ use super::{
 use waifud_model::{
     command::Reply,
     event::{EventKind, Subject},
+    firewall::Service,
     forward::{Forward, ForwardCommand, ForwardTarget, Ports},
     ids::VmId,
     vm::Vm,
@@ -27,6 +28,23 @@ pub(super) fn apply(work: &mut Work<'_>, command: &ForwardCommand) -> Result<Rep
         }
     }
     Ok(Reply::Done)
+}
+
+/// Notes the forwards whose clients the rules would shut out from feature level 5 on.
+pub(super) fn keep_open(work: &Work<'_>) -> Result<(), Stop> {
+    let (mut forwards, rules, vms) = (work.view.forwards()?, work.view.net_rules()?, work.view.vms_brief()?);
+    forwards.retain(|forward| {
+        let mut reached = vms.iter().filter(|brief| forward.reaches(&brief.vm));
+        let ports = Service::behind(forward.ports);
+        forward.from.is_empty() && reached.any(|brief| ports.is_closed(&brief.vm.spec.labels, &rules))
+    });
+    if forwards.is_empty() {
+        return Ok(());
+    }
+    let mut settings = work.view.settings()?;
+    settings.open_forwards = forwards.iter().map(Forward::id).collect();
+    settings.open_forwards.sort_unstable();
+    named::put(work.db, &settings)
 }
 
 /// Adds the forwards that were requested with a VM, which is recorded already.
@@ -69,6 +87,11 @@ fn put(work: &mut Work<'_>, forward: &Forward) -> Result<(), Stop> {
 
 fn delete(work: &mut Work<'_>, forward: &Forward) -> Result<(), Stop> {
     named::delete(work.db, forward)?;
+    let mut settings = work.view.settings()?;
+    if let Some(at) = settings.open_forwards.iter().position(|id| *id == forward.id()) {
+        settings.open_forwards.remove(at);
+        named::put(work.db, &settings)?;
+    }
     let (subject, text) = describe(work, forward)?;
     work.events.add(subject, EventKind::Changed, Changes::none().unset("forward", text))
 }

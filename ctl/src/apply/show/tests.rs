@@ -102,7 +102,7 @@ fn plan_shows_changes_but_no_secrets() {
 
 #[test]
 fn deletions_need_confirmation() {
-    expect!["Delete old (5 GiB) of vm web-1; vm web-1 on n2 with its disks?"].assert_eq(&example().question().unwrap());
+    expect!["Delete old (5 GiB) of vm web-1; vm web-1 on n2 with its disks? Only VMs and disks can be brought back, for a limited time."].assert_eq(&example().question().unwrap());
     let mut harmless = example();
     harmless
         .steps

@@ -256,7 +256,6 @@ fn inside() {
 
     assert!(connects("tailnet", "10.77.3.2", 80), "the tailnet to a guest, which answers");
     assert_eq!(guest.wait_for("from"), "from 100.64.0.9 large");
-    assert!(!connects("guest", "100.64.0.9", 80), "a guest to the tailnet");
 
     assert!(connects("guest", "192.168.10.2", 80), "a friend");
     assert_eq!(outside.wait_for("from"), "from 10.77.3.2 large", "under the guest's own address");
@@ -265,9 +264,24 @@ fn inside() {
     assert_eq!(guest.wait_for("from"), "from 192.168.10.2 large");
 
     through_the_mesh(&mut host, &mut outside, &mut guest);
+    with_settings_for_the_tailnet();
 
     ip("-n guest route replace default via 10.77.3.1 src 10.99.0.5");
     assert!(!connects("guest", "203.0.113.2", 80), "the world under a false address");
+}
+
+fn with_settings_for_the_tailnet() {
+    let load = |layout: NetworkLayout, access: Access| {
+        let file = std::env::var("RULES").unwrap();
+        std::fs::write(&file, ruleset(&layout, &access, &nodes())).unwrap();
+        assert!(Process::new("nft").args(["-f", &file]).status().unwrap().success());
+    };
+    let _tailnet = Listener::start(Some("tailnet"));
+    assert!(!connects("guest", "100.64.0.9", 80), "a guest to the tailnet");
+    load(example(), Access { closed: vec![waifud_model::network::TAILNET], ..access() });
+    assert!(connects("tailnet", "10.77.3.2", 80), "a guest answers into a closed network");
+    load(NetworkLayout { no_masquerade: vec!["100.64.0.9/32".parse().unwrap()], ..example() }, access());
+    assert!(connects("guest", "100.64.0.9", 80), "a machine of the tailnet that the node has opened");
 }
 
 fn through_the_mesh(host: &mut Listener, outside: &mut Listener, guest: &mut Listener) {

@@ -36,6 +36,8 @@ const TABLE: &str = "waifud-forwards";
 pub(super) const MARK: u32 = 1 << 28;
 /// The bit in the marks of connections that a guest has begun, and that have a floating address as their source.
 const SENT: u32 = 1 << 27;
+/// The bit in the marks of forwarded connections that need a rule to get into a closed VM.
+pub(super) const NEEDS_RULE: u32 = 1 << 26;
 
 /// Everything that the rules are made from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub struct Table {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub forward: Forward,
+    /// Whether its clients from outside get into a closed VM without a rule.
+    pub passes_rules: bool,
     /// The addresses of all its VMs.
     pub members: Vec<Ipv4Addr>,
     /// Those that get new connections.

@@ -2,7 +2,7 @@
 //!
 //! Only the first packet of a connection passes the rules for single forwards.
 
-use super::{Entry, MARK, SENT, TABLE, Table};
+use super::{Entry, MARK, NEEDS_RULE, SENT, TABLE, Table};
 use crate::{
     MESH,
     nftables::text::{list, set},
@@ -98,7 +98,8 @@ fn judge(entry: &Entry, bridge: &str) -> Vec<String> {
     let verdict = match entry.forward.target {
         ForwardTarget::Cluster => format!("iifname != \"{bridge}\" accept"),
         _ if entry.receivers.is_empty() => "goto refuse".to_owned(),
-        _ => "goto admit".to_owned(),
+        _ if entry.passes_rules => "goto admit".to_owned(),
+        _ => format!("ct mark set ct mark | {NEEDS_RULE} goto admit"),
     };
     // nft refuses networks that overlap.
     let from = ipnet::Ipv4Net::aggregate(&Vec::from_iter(entry.forward.from.iter().copied()));
@@ -181,6 +182,7 @@ mod tests {
                 ports: ports.parse().ok(),
                 from: from.iter().map(|network| network.parse().unwrap()).collect(),
             },
+            passes_rules: !from.is_empty(),
             members: guests(vms),
             receivers: guests(vms),
             elsewhere: Vec::new(),

@@ -85,6 +85,7 @@ async fn serve(filter: &mut Filter, ports: Option<&str>) {
             ports: ports.parse().ok(),
             from: BTreeSet::new(),
         },
+        passes_rules: false,
         members: vec![GUEST],
         receivers: vec![GUEST],
         elsewhere: Vec::new(),

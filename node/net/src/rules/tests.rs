@@ -258,6 +258,52 @@ fn packets_pass_as_the_policy_says() {
 }
 
 #[test]
+fn connection_ends_with_its_rule_unless_its_direction_is_unknown() {
+    if !is_inside("connection_ends_with_its_rule_unless_its_direction_is_unknown") {
+        return;
+    }
+    let (client, server) = (GUESTS[0], GUESTS[3]);
+    let app = |name: &str| selector(&format!("app={name}")).unwrap();
+    let vms = [(client, "web"), (server, "db")].map(|(ip, name)| vm(ip.parse().unwrap(), app(name), Outside::All));
+    let allow = |to, port: &str, from: &str| {
+        Rule::Allow(Allow { to: app(to), ports: port.parse().unwrap(), from: Source::Network(from.parse().unwrap()) })
+    };
+    let enforce = |rules: &[Rule]| enforce(&Policy::new(rules, &vms, &[]));
+    enter(server);
+    let listener = TcpListener::bind((server, 9)).unwrap();
+    let connect = || {
+        enter(client);
+        (TcpStream::connect((server, 9)).unwrap(), listener.accept().unwrap().0)
+    };
+    let arrives = |mut from: &TcpStream, mut to: &TcpStream, seconds| {
+        to.set_read_timeout(Some(Duration::from_secs(seconds))).unwrap();
+        from.write_all(b"x").unwrap();
+        to.read_exact(&mut [0]).is_ok()
+    };
+    let closed = [allow("web", "22", "0.0.0.0/0"), allow("db", "22", "0.0.0.0/0")];
+    let open = [closed[0].clone(), allow("db", "9", "10.77.1.0/24")];
+
+    let (from_before, end) = connect();
+    enforce(&open);
+    assert!(arrives(&from_before, &end, 20) && arrives(&end, &from_before, 20));
+    let (allowed, its_end) = connect();
+    assert!((0..3).all(|_| arrives(&allowed, &its_end, 20)));
+    enforce(&closed);
+    assert!(!arrives(&from_before, &end, 1) && !arrives(&allowed, &its_end, 1));
+
+    // As after a move, the hosts know nothing of it, and the server sends first.
+    enforce(&open);
+    drop((from_before, end, allowed, its_end));
+    let (moved, end) = connect();
+    let delete_connections = 1 << 8 | 2;
+    for node in ["n1", "n2"] {
+        enter(node);
+        nftables::ask(delete_connections, rtnetlink::packet_core::NLM_F_ACK, Family::Ipv4 as u8, &[], |_| ()).unwrap();
+    }
+    assert!((0..3).all(|_| arrives(&end, &moved, 20) && arrives(&moved, &end, 20)));
+}
+
+#[test]
 #[ignore = "only measures"]
 fn speed_of_a_stream_between_namespaces() {
     if !is_inside("speed_of_a_stream_between_namespaces") {

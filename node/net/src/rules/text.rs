@@ -1,13 +1,15 @@
 //! The text of the tables for a policy. Pure.
 //!
 //! Answers pass; every other packet is judged without the kernel's memory of its connection, because that stays behind when a
-//! guest moves. So that connections survive that, a packet of TCP that opens none may be an answer: it passes to a closed VM, and
-//! through the other barriers if a rule between two labels allows the opposite direction.
+//! guest moves. So that connections survive that, a packet of TCP that opens none may be an answer. It passes to a closed VM if
+//! this host has not seen its connection begin, and through all barriers if a rule between two labels allows the opposite direction.
+//!
+//! So a connection ends with its rule. The set `passed` spares its packets the barriers for a while, and is empty in a new table.
 
 use super::TABLE;
 use crate::{
     MESH, METADATA, NetworkLayout,
-    forwards::MARK,
+    forwards::{MARK, NEEDS_RULE},
     mesh::alias,
     nftables::text::{list, set},
 };
@@ -19,6 +21,9 @@ use waifud_model::firewall::{Between, Opening, Outside, Policy, Service};
 
 const OPENS: &str = "tcp flags & (syn | ack) == syn";
 const CONTINUES: &str = "tcp flags & (syn | ack) != syn";
+const CONNECTION: &str = "ip saddr . tcp sport . ip daddr . tcp dport";
+/// The bit in the marks of connections that had begun when this host first saw them. Their direction is unknown.
+const PICKED_UP: u32 = 1 << 25;
 
 /// One transaction for `nft -f`. Without barriers it only deletes the tables. `ports` lead to the policy's guests.
 pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u32>) -> String {
@@ -38,6 +43,7 @@ pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u
     let (parts, barriers) = barriers(policy);
     let cards = set("cards", "ether_addr", policy.guests.values().map(|guest| guest.mac));
     let ports = set("ports", "iface_index", ports);
+    let forwarded = MARK | NEEDS_RULE;
     let NetworkLayout { bridge, cluster, .. } = layout;
     let (gateway, hostmask, aliases, names) =
         (layout.gateway(), layout.subnet.hostmask(), alias(*cluster), layout.names.port());
@@ -45,23 +51,29 @@ pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u
     // opens nothing is only dropped: its connection goes on when the other end sends.
     format!(
         r#"{delete}table ip {TABLE} {{
-{sets}{parts}	chain forward {{
+{sets}{parts}	set passed {{
+		type ipv4_addr . inet_service . ipv4_addr . inet_service; flags dynamic,timeout; timeout 10s; size 65535;
+	}}
+	chain forward {{
 		type filter hook forward priority filter - 10; policy accept;
+		ct state new {CONTINUES} ct mark set ct mark | {PICKED_UP}
 		ip saddr != @guarded ip daddr != @guarded accept
 		iifname != "{bridge}" oifname != {{ "{bridge}", "{MESH}" }} accept
 		iifname != {{ "{bridge}", "{MESH}" }} ip saddr {cluster} drop
 		{OPENS} goto judge
 		ct state established ct direction reply accept
 		ct state related ip saddr != @guarded accept
+		{CONNECTION} @passed accept
 		goto judge
 	}}
 	chain judge {{
-		iifname != "{bridge}" ct mark & {MARK} != 0 accept
+		iifname != "{bridge}" ct mark & {forwarded} == {MARK} accept
 		iifname "{MESH}" ip saddr {aliases} accept
 		iifname "{MESH}" ip saddr & {hostmask} == 0.0.0.1 accept
 		ip daddr {METADATA} oifname "{MESH}" tcp dport 80 accept
 		ip saddr . ip daddr @to_itself accept
-{barriers}	}}
+{barriers}		ct state established add @passed {{ {CONNECTION} }}
+	}}
 	chain refuse {{
 		{CONTINUES} drop
 		ip protocol tcp reject with tcp reset
@@ -114,7 +126,9 @@ fn barriers(policy: &Policy) -> (String, String) {
                 Vec::from_iter(vms)
             }
             Between::To(vms) => {
-                entries.push(format!("{CONTINUES} ip daddr != @confined accept"));
+                for unknown in ["ct state new,invalid,untracked".to_owned(), format!("ct mark & {PICKED_UP} != 0")] {
+                    entries.push(format!("{CONTINUES} ip daddr != @confined {unknown} accept"));
+                }
                 entries.push(format!("ip daddr @{name} jump {name}"));
                 Vec::from_iter(vms)
             }

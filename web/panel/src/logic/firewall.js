@@ -57,7 +57,7 @@ export function accessText({ closed, rules, shut_out, in_lan }) {
   if (!rules.length) return "No rule concerns this VM, so it accepts all connections.";
   const sentences = [
     closed
-      ? "It accepts only what rules allow, and connections from nodes and through its forwards."
+      ? "It accepts only what rules allow, and connections from nodes and from the networks that its forwards name."
       : "No rule closes its ports.",
     shut_out && `${count(shut_out, "VM")} cannot reach it.`,
     in_lan && "Rules do not cover its card in the LAN.",

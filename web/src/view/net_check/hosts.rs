@@ -130,7 +130,7 @@ impl World {
     /// None unless the connection is for a server of a pool or a target.
     fn towards_storage(&self, vm: &Vm, address: Ipv4Addr, knock: Knock) -> Option<NetCheck> {
         let server = *self.borders(vm)?.closed_servers.iter().find(|server| server.serves(address, knock))?;
-        if let Some(access) = self.storage_access.iter().find(|access| access.opens(server, vm)) {
+        if let Some(access) = self.settings.storage_access.iter().find(|access| access.opens(server, vm)) {
             return Some(yes(format!("by the exception \"{access}\"")));
         }
         let labels = Some(spelled(&vm.spec.labels)).filter(|labels| is_plain(labels) && self.scope.is_whole());
