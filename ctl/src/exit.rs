@@ -168,8 +168,10 @@ fn render_problem(text: &mut String, problem: &Problem) {
         let _ = writeln!(text, "  {}: {}", printable(&error.field), printable(&error.message));
     }
     let width = problem.nodes.iter().map(|n| n.node.as_str().len()).max().unwrap_or(0);
-    for node in &problem.nodes {
-        let _ = writeln!(text, "  {:width$}  {}", node.node, printable(&node.reason));
+    if !matches!(problem.nodes.as_slice(), [only] if cause(problem).ends_with(&only.reason)) {
+        for node in &problem.nodes {
+            let _ = writeln!(text, "  {:width$}  {}", node.node, printable(&node.reason));
+        }
     }
     if let Some(remedy) = &problem.remedy {
         let _ = writeln!(text, "try: {}", printable(remedy));
@@ -220,6 +222,12 @@ mod tests {
             error: no node can take the VM [no_node_fits]
               n1  is full
               n2  is cordoned
+        "#]]
+        .assert_eq(&render(&Failure::Client(ClientError::Problem(Box::new(problem))), false));
+        let problem = Problem::new(ProblemCode::NoNodeFits, "node n1 cannot take the VM: it is full")
+            .with_node(NodeName::new("n1").unwrap(), "is full");
+        expect![[r#"
+            error: node n1 cannot take the VM: it is full [no_node_fits]
         "#]]
         .assert_eq(&render(&Failure::Client(ClientError::Problem(Box::new(problem))), false));
         let problem = Problem::new(ProblemCode::Invalid, "disk: too small").with_field("disk", "too small");

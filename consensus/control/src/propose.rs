@@ -7,6 +7,7 @@ use crate::{
     ports::draw,
     request_id,
 };
+use std::collections::BTreeSet;
 use waifud_consensus::{
     Committed, Handle, Proposal, ProposeError,
     state::{ReadError, View},
@@ -14,7 +15,7 @@ use waifud_consensus::{
 use waifud_model::{
     command::{Actor, Command, Origin, Reply, RequestKey},
     digest::Blake3,
-    ids::TokenId,
+    ids::{NodeId, TokenId},
     reject::Reject,
     scope::Scope,
     template::TemplateVersion,
@@ -165,7 +166,8 @@ pub async fn dry_run<T: Send + 'static>(
 pub async fn rejected(consensus: &Handle, scope: &Scope, reject: Reject) -> ControlError {
     let about = reject.clone();
     let scope = scope.clone();
-    let names = consensus.read(move |view| names(view, &scope, &about)).await.unwrap_or_else(|error| {
+    let alive = consensus.alive();
+    let names = consensus.read(move |view| names(view, &scope, &alive, &about)).await.unwrap_or_else(|error| {
         let error = &error as &dyn std::error::Error;
         tracing::warn!(error, "the names for a reject could not be read");
         Names::default()
@@ -174,7 +176,7 @@ pub async fn rejected(consensus: &Handle, scope: &Scope, reject: Reject) -> Cont
 }
 
 /// Looks up the names of the objects in a reject.
-fn names(view: &View<'_>, scope: &Scope, reject: &Reject) -> Result<Names, ReadError> {
+fn names(view: &View<'_>, scope: &Scope, alive: &BTreeSet<NodeId>, reject: &Reject) -> Result<Names, ReadError> {
     let (nodes, vms) = match reject {
         Reject::NotYours(node)
         | Reject::NoSuchNode(node)
@@ -200,12 +202,13 @@ fn names(view: &View<'_>, scope: &Scope, reject: &Reject) -> Result<Names, ReadE
     let mut names = Names::default();
     if let Some(node) = nodes.map(|id| view.node(id)).transpose()?.flatten() {
         names.nodes.insert(node.id, node.name);
+        names.is_silent = !alive.contains(&node.id);
         names.bridges = node.capacity.bridges;
         names.running_only = node.host.overcommit.running_only;
     }
     if let Some(vm) = vms.map(|id| view.vm(id)).transpose()?.flatten().filter(|vm| scope.has(&vm.spec.labels)) {
         if let Reject::NoRoomToStart { node, wanted, free, .. } = reject {
-            names.room = Some(crate::placement::room::remedy(view, scope, &vm, *node, wanted - free)?);
+            names.room = Some(crate::placement::room::remedy(view, scope, alive, &vm, *node, wanted - free)?);
         }
         names.is_deleting = vm.phase == Phase::Deleting;
         names.vms.insert(vm.id, vm.name);

@@ -67,6 +67,7 @@ pub struct Failover {
     pub from: NodeName,
     pub by: FailoverPolicy,
     /// The most seconds of writes that an automatic one to a replica has lost. Since feature level 4.
+    /// For a manual one, the age of the replica, since level 5: the old guest may go on writing after that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<u32>,
 }

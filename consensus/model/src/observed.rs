@@ -157,6 +157,8 @@ impl Letter for Waiting {
 const DONE: &str = "d";
 /// The letter of [`VmObservation::unseen`], written in the same place for the same reason.
 const UNSEEN: &str = "u";
+/// The same for [`VmObservation::lacks_memory`].
+const LACKS_MEMORY: &str = "w";
 
 /// The changes that are pending until the next start.
 pub type Waits = LetterSet<Waiting>;
@@ -176,6 +178,8 @@ pub struct VmObservation {
     pub cloud_init_done: bool,
     /// The guest runs, but has not answered at its address for minutes.
     pub unseen: bool,
+    /// It has failed only because its node has no memory for it yet. Builds before feature level 5 do not report that.
+    pub lacks_memory: bool,
     /// The changes that are pending until the next start.
     pub waits: Waits,
 }
@@ -190,6 +194,7 @@ impl VmObservation {
             seen_by: SeenBySet::NONE,
             cloud_init_done: false,
             unseen: false,
+            lacks_memory: false,
             waits: Waits::NONE,
         }
     }
@@ -207,7 +212,9 @@ impl fmt::Display for VmObservation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let done = if self.cloud_init_done { DONE } else { "" };
         let unseen = if self.unseen { UNSEEN } else { "" };
-        write!(f, "{} {} {} {}{done}{unseen} {}", self.state, self.generation, self.since.0, self.seen_by, self.waits)
+        let memory = if self.lacks_memory { LACKS_MEMORY } else { "" };
+        let Self { state, generation, since, seen_by, waits, .. } = self;
+        write!(f, "{state} {generation} {} {seen_by}{done}{unseen}{memory} {waits}", since.0)
     }
 }
 
@@ -223,8 +230,9 @@ impl FromStr for VmObservation {
         let since = Timestamp(word()?.parse().map_err(|_| refuse())?);
         let seen_by = word()?;
         let (cloud_init_done, unseen) = (seen_by.contains(DONE), seen_by.contains(UNSEEN));
+        let lacks_memory = seen_by.contains(LACKS_MEMORY);
         let (seen_by, waits) = (seen_by.parse()?, word()?.parse()?);
-        let observation = Self { state, generation, since, seen_by, cloud_init_done, unseen, waits };
+        let observation = Self { state, generation, since, seen_by, cloud_init_done, unseen, lacks_memory, waits };
         if words.next().is_some() { Err(refuse()) } else { Ok(observation) }
     }
 }
@@ -243,11 +251,13 @@ mod tests {
         let seen_by: SeenBySet = SeenBy::ALL.iter().map(|(one, _)| *one).collect();
         let waits: Waits = Waiting::ALL.iter().map(|(one, _)| *one).collect();
         assert_eq!((seen_by.iter().count(), waits.iter().count()), (SeenBy::ALL.len(), Waiting::ALL.len()));
-        assert!(SeenBy::ALL.iter().all(|(_, letter)| !DONE.contains(*letter) && !UNSEEN.contains(*letter)));
+        assert!(SeenBy::ALL.iter().all(|(_, letter)| ![DONE, UNSEEN, LACKS_MEMORY].concat().contains(*letter)));
         // The timestamp is in the year 2286.
         let (generation, since) = (Generation(u64::MAX), Timestamp(9_999_999_999_999));
         for ((state, word), set) in STATES.into_iter().flat_map(|state| [(state, false), (state, true)]) {
-            let seen = VmObservation { state, generation, since, seen_by, cloud_init_done: set, unseen: set, waits };
+            let [cloud_init_done, unseen, lacks_memory] = [set; 3];
+            let seen =
+                VmObservation { state, generation, since, seen_by, cloud_init_done, unseen, lacks_memory, waits };
             let text = seen.to_string();
             assert!(text.len() <= 64 && text.starts_with(word), "{text}");
             assert_eq!(text.parse(), Ok(seen));

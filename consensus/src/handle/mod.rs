@@ -159,6 +159,13 @@ impl Handle {
         self.inner.status.clone()
     }
 
+    /// This node, and the others that it hears.
+    pub fn alive(&self) -> BTreeSet<NodeId> {
+        let mut alive = self.inner.liveness.borrow().alive.clone();
+        alive.insert(self.inner.config.node);
+        alive
+    }
+
     /// Asks for a snapshot, regardless of the [rule](crate::config::SnapshotRule). None is built if the disk lacks room, or
     /// during the pause after the last one, which grows with the state. Only tests and simulations need this.
     pub async fn snapshot_now(&self) -> Result<(), Stopped> {

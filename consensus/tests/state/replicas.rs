@@ -83,6 +83,18 @@ fn failover_happens_once_and_ends_a_move() {
 }
 
 #[test]
+fn manual_failover_records_its_loss_from_level_5() {
+    for level in [4, 5] {
+        let mut bench = Bench::before_upgrade(3, level);
+        bench.done(create(0, 0));
+        bench.done(replicate(Some(1)));
+        bench.done(fail_over(&record(&bench)));
+        let last = record(&bench).moves.failovers.pop().unwrap();
+        assert_eq!((last.by.is_manual(), last.lost.is_some()), (true, level == 5));
+    }
+}
+
+#[test]
 fn move_to_the_replica_turns_it_round() {
     let mut bench = with_vm();
     bench.done(replicate(Some(1)));

@@ -67,12 +67,12 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
     if let Some(check) = args.acknowledge.as_ref().or(args.unacknowledge.as_ref()) {
         return acknowledge(context, &rows, check, args.acknowledge.is_some()).await;
     }
-    let counted = || rows.iter().filter(|row| !row.acknowledged && row.stands_alone(&rows));
-    let wrong = counted().filter(|row| row.verdict == Verdict::Wrong).count();
-    let odd = counted().filter(|row| row.verdict == Verdict::Warning).count();
-    let found = rows.len();
-    let rows = args.select.keep(rows)?;
-    let short = folded(&rows).filter(|_| rows.len() == found);
+    let all = rows;
+    let rows = args.select.keep(all.clone())?;
+    let number = |rows: &[DoctorRow], verdict: Verdict| {
+        rows.iter().filter(|row| row.verdict == verdict && !row.acknowledged && row.stands_alone(rows)).count()
+    };
+    let short = folded(&rows).filter(|_| rows.len() == all.len());
     context.out.page_or_rows(&rows, |style| page(short.as_ref().unwrap_or(&rows), style))?;
     if !context.terminal.out && !context.out.has_format() {
         for row in rows.iter().filter(|row| !row.acknowledged && row.stands_alone(&rows)) {
@@ -81,13 +81,16 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
     }
     let problems = |count: usize| if count == 1 { "1 problem".to_owned() } else { format!("{count} problems") };
     let warnings = |count: usize| if count == 1 { "1 warning".to_owned() } else { format!("{count} warnings") };
-    match (wrong, odd) {
-        (0, 0) => context.hint("no problems found"),
-        (0, odd) => context.hint(&format!("no problems found, {}", warnings(odd))),
-        (wrong, 0) => context.hint(&format!("{} found", problems(wrong))),
-        (wrong, odd) => context.hint(&format!("{} found, {}", problems(wrong), warnings(odd))),
-    }
-    if wrong > 0 { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
+    let summary = |rows: &[DoctorRow]| match (number(rows, Verdict::Wrong), number(rows, Verdict::Warning)) {
+        (0, 0) => "no problems found".to_owned(),
+        (0, odd) => format!("no problems found, {}", warnings(odd)),
+        (wrong, 0) => format!("{} found", problems(wrong)),
+        (wrong, odd) => format!("{} found, {}", problems(wrong), warnings(odd)),
+    };
+    // The exit code is that of all findings, so the line must explain it.
+    let (shown, whole) = (summary(&rows), summary(&all));
+    context.hint(&if shown == whole { shown } else { format!("{shown}; without the filter: {whole}") });
+    if number(&all, Verdict::Wrong) > 0 { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
 }
 
 /// Changes it on every node that has such a warning.

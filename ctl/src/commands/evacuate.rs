@@ -59,6 +59,11 @@ pub(super) async fn evacuate(context: &Context, args: Args) -> Result<(), Failur
     if to.as_ref() == Some(&name) {
         return Err(Failure::Usage(format!("--to names {name} itself; name another node, or leave it out")));
     }
+    // The plan would have only the VMs of the scope. If the session cannot be read, the cluster refuses the evacuation.
+    if context.client.session().await.is_ok_and(|session| !session.value.scope.is_empty()) {
+        let message = "the token is for some VMs only, and an evacuation needs a token for all of them";
+        return Err(Failure::ended(Exit::NotAllowed, message, "use a token without a scope, or: waifuctl migrate VM"));
+    }
     let (node, rate) = (&name, rate.map(ByteSize::as_bytes));
     let is_due = |vm: &Vm| vm.node == *node && !(leave_stopped && vm.desired == Desired::Stopped);
     let query =
@@ -73,6 +78,9 @@ pub(super) async fn evacuate(context: &Context, args: Args) -> Result<(), Failur
         ));
     }
     if dry_run {
+        if count == 0 {
+            context.hint(&format!("{node} has no VMs to move, and would only be cordoned"));
+        }
         return wait::ended(&[if can_all { Exit::Done } else { Exit::Failed }]);
     }
     if count > 0 {

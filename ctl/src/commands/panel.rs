@@ -14,6 +14,7 @@ use std::{
 };
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
+use waifud_api::client::{Endpoint, reqwest::Url};
 
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
@@ -32,11 +33,22 @@ pub(crate) struct Args {
 async fn link_for_another_device(context: &Context) -> Result<(), Failure> {
     let link = context.value(wait::accepted(context.client.create_sign_in_link()).await?);
     for url in link.urls.iter().take(1) {
-        output::stderr(&qr::code(url, context.terminal.colour_err).unwrap_or_default());
+        let url = by_name(url, context.client.endpoint());
+        output::stderr(&qr::code(&url, context.terminal.colour_err).unwrap_or_default());
         output::stdout(&format!("{url}\n"))?;
     }
     context.hint("The link works once, within ten minutes, and gives the browser your rights. waifuctl token list shows its session.");
     Ok(())
+}
+
+/// A certificate that browsers trust rarely covers a node's IP address. A name without a domain is unknown on a phone.
+fn by_name(link: &str, endpoint: &Endpoint) -> String {
+    let domain = |text: &str| Url::parse(text).ok()?.domain().map(str::to_owned);
+    let is_full_name = domain(&endpoint.to_string()).is_some_and(|name| name.contains('.'));
+    match link.split_once("/sign-in#") {
+        Some((origin, secret)) if is_full_name && domain(origin).is_none() => format!("{endpoint}/sign-in#{secret}"),
+        _ => link.to_owned(),
+    }
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
@@ -84,4 +96,23 @@ fn open(link: &str) -> Option<NamedTempFile> {
     // If this fails, the user can still open the printed link.
     browser.spawn().ok()?;
     Some(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_name_of_the_endpoint_replaces_an_ip_address() {
+        for (origin, endpoint, wanted) in [
+            ("192.0.2.1:7443", "https://vms.example.org:7443", "vms.example.org:7443"),
+            ("192.0.2.1:7443", "https://localhost:7443", "192.0.2.1:7443"),
+            ("192.0.2.1:7443", "https://127.0.0.1:7443", "192.0.2.1:7443"),
+            ("192.0.2.1:7443", "unix:/run/api.sock", "192.0.2.1:7443"),
+            ("panel.example.org", "https://vms.example.org:7443", "panel.example.org"),
+        ] {
+            let link = by_name(&format!("https://{origin}/sign-in#s"), &endpoint.parse().unwrap());
+            assert_eq!(link, format!("https://{wanted}/sign-in#s"));
+        }
+    }
 }

@@ -1,8 +1,8 @@
 //! `cluster set` and `node set`.
 
 use crate::{context::Context, exit::Failure, output::Details, views::node::overcommit, wait};
-use waifud_api::settings::SettingsUpdate;
-use waifud_model::{hardware::TimeZone, name::NodeName};
+use waifud_api::{node::Node, settings::SettingsUpdate};
+use waifud_model::{hardware::TimeZone, name::NodeName, size::ByteSize};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -30,6 +30,20 @@ impl Args {
                 .hint("warning: when a pool fills, its VMs are paused. doctor and an alert warn when less than a fifth is free");
         }
     }
+
+    /// Takes the factor from the request, because the answering node may not have applied it yet.
+    fn name_pools_over_the_limit(&self, context: &Context, Node { name, pools, .. }: &Node) {
+        let Some(factor) = self.overcommit_disk else { return };
+        for pool in pools {
+            let limit = ByteSize::bytes(pool.capacity.as_bytes().saturating_mul(factor.into()));
+            if pool.allocated > limit {
+                context.hint(&format!(
+                    "warning: pool {} of {name} has {} allocated, over its limit of {limit}; it takes no more disks",
+                    pool.name, pool.allocated
+                ));
+            }
+        }
+    }
 }
 
 pub(super) async fn of_cluster(context: &Context, zone: Option<TimeZone>, args: Args) -> Result<(), Failure> {
@@ -46,6 +60,7 @@ pub(super) async fn of_cluster(context: &Context, zone: Option<TimeZone>, args: 
         );
     }
     for node in context.value(context.client.nodes().await?).iter().filter(|node| !node.witness) {
+        args.name_pools_over_the_limit(context, node);
         let own = node.overcommit.unwrap_or_else(|| waifud_model::cluster_settings::Overcommit::default().into());
         if own != settings.overcommit {
             context.hint(&format!("on {}, {}", node.name, overcommit(own)));
@@ -64,5 +79,8 @@ pub(super) async fn of_node(context: &Context, name: &NodeName, args: Args) -> R
     let set = context.value(wait::accepted(context.client.set_node(name, &update)).await?);
     context.progress.done(&format!("{name} is changed"), &overcommit(set));
     args.warn(context);
+    if let Ok(node) = context.client.node(name).await {
+        args.name_pools_over_the_limit(context, &node.value);
+    }
     Ok(())
 }

@@ -74,7 +74,8 @@ pub(crate) fn protection(protection: &Protection, style: &Style) -> String {
     let since =
         protection.since.map(|at| format!(" {} {}", if style.human { "for" } else { "since" }, style.since(Some(at))));
     match (&protection.why, protection.max_loss) {
-        (Some(why), _) => format!("unprotected{}: {why}", since.unwrap_or_default()),
+        // The time is that of the last protection. The reason may have changed since.
+        (Some(why), _) => format!("unprotected{}; the present reason: {why}", since.unwrap_or_default()),
         (None, most) => format!("protected; a failover loses at most {} s", most.unwrap_or(0)),
     }
 }
@@ -110,4 +111,20 @@ pub(crate) fn details(replica: &Replica, style: &Style) -> String {
     let problem = replica.problem.as_ref().map(|why| format!("; the last round failed: {why}")).unwrap_or_default();
     let next = replica.next_node.as_ref().map(|node| format!("; moving to {node}")).unwrap_or_default();
     format!("on {}, every {every}; {age}{next}{problem}", replica.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::vm::tests::style;
+
+    #[test]
+    fn reason_is_not_dated_by_the_loss_of_protection() {
+        let lacking = serde_json::json!({ "protected": false, "since": "2026-03-01T12:00:00Z", "why": "it is moving" });
+        let text = protection(&serde_json::from_value(lacking).unwrap(), &style(false));
+        assert!(
+            text.starts_with("unprotected since ") && text.ends_with("; the present reason: it is moving"),
+            "{text}"
+        );
+    }
 }

@@ -110,7 +110,7 @@ pub(crate) async fn cloud_init_done(
 }
 
 /// Whether cloud-init has succeeded. The guest's report only shows that it has ended, so this asks the agent, or else
-/// uses SSH if the user has said how.
+/// uses SSH. Fails if neither gives the result.
 async fn result_after_report(
     context: &Context,
     vm: &Vm,
@@ -121,7 +121,7 @@ async fn result_after_report(
     let asked = async {
         let slow_until = if options.are_given() { None } else { Some(end + PAUSE) };
         let result = cloud_init::finished(context, vm, slow_until).await;
-        if result.is_some() || !options.are_given() {
+        if result.is_some() {
             return result;
         }
         let target = shell::find(context, vm, options).await.ok()?;
@@ -131,13 +131,17 @@ async fn result_after_report(
             ended => Some(ended.map_err(Failure::from)),
         }
     };
-    let cause = match timeout_at(end, asked).await {
+    let name = &vm.name;
+    let again = Goal::CloudInit.follow(name);
+    let (exit, cause, hint) = match timeout_at(end, asked).await {
         Ok(Some(result)) => return result,
-        Ok(None) => "without a guest agent",
-        Err(_) => "the guest has not answered in time, so",
+        Ok(None) => {
+            let hint = format!("{again} -l USER -i KEY; or read its console: waifuctl logs {name}");
+            (Exit::Failed, "neither a guest agent nor SSH could be asked", hint)
+        }
+        Err(_) => (Exit::TimedOut, "the guest has not answered in time", again),
     };
-    context.hint(&format!("warning: cloud-init of {} has ended, but {cause} its result is unknown", vm.name));
-    Ok(())
+    Err(Failure::ended(exit, format!("cloud-init of {name} has ended, but its result is unknown: {cause}"), hint))
 }
 
 /// Whether the guest may have been configured to report. The cluster's own vendor-data can also prevent it, but is not

@@ -380,12 +380,14 @@ async fn create_checks_cloud_init_through_a_jump_host() {
     assert!(failed.err.contains("error: cloud-init of web-1 failed"), "{}", failed.err);
     std::fs::write(at("status"), "255").unwrap();
     let done = run(&create).await;
-    assert_eq!(done.code, 0, "{}", done.err);
+    assert!(done.code == 1 && done.err.contains("but its result is unknown"), "{}", done.err);
     assert!(done.err.contains("over SSH: ; waiting for the guest to report\n"), "{}", done.err);
-    // The guest has reported by now. SSH is only used again with an ssh option.
+    // The guest has reported by now. The result comes over SSH, also without an ssh option.
     std::fs::write(at("status"), "1").unwrap();
     let wait = ["wait", "web-1", "--for", "cloud-init", "-i", &at("me")];
-    assert_eq!((run(&wait[..4]).await.code, run(&wait).await.code), (0, 1));
+    assert_eq!((run(&wait[..4]).await.code, run(&wait).await.code), (1, 1));
+    std::fs::write(at("status"), "0").unwrap();
+    assert_eq!(run(&wait[..4]).await.code, 0);
     assert_eq!(run(&["create", "-t", "tiny", "--wait", "ip", "--no-wait"]).await.code, 2);
 }
 
@@ -434,6 +436,7 @@ async fn doctor_reports_problems() {
     );
     let one = fake.run(&["doctor", "--node", "n1", "verdict=well", "-o", "json"]).await;
     assert_eq!(one.code, 1, "filtered problems still count");
+    assert_eq!(one.err.lines().last(), Some("no problems found; without the filter: 1 problem found"));
     assert_eq!(serde_json::from_str::<Value>(&one.out).unwrap()[0]["check"], "libvirt");
     let nowhere = ended({
         let mut command = waifuctl(&["doctor"]);

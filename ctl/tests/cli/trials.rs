@@ -181,3 +181,27 @@ async fn evacuation_of_a_silent_node_advises_a_failover() {
     let ended = fake.run(&["node", "evacuate", "n2", "--dry-run"]).await;
     assert!(ended.code != 0 && ended.err.contains("waifuctl failover --from-node n2"), "{ended:?}");
 }
+
+#[tokio::test]
+async fn token_with_a_scope_gets_no_plan_of_an_evacuation() {
+    let fake = Fake::serve(|line, _| match line {
+        "GET /api/v1/session" => ok(json!({ "name": "web", "role": "admin", "scope": { "a": "b" }, "cookie": false })),
+        _ => refuse(ProblemCode::NoSuchEndpoint),
+    });
+    let ended = fake.run(&["node", "evacuate", "n2", "--dry-run"]).await;
+    assert!(ended.code == 9 && ended.err.contains("for some VMs only"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn lower_factor_names_the_pools_over_its_limit() {
+    let mut node = crate::apply::node("n1", &json!({}));
+    node["pools"] = json!([{ "name": "fast", "kind": "dir", "health": "ok", "capacity": 1024, "allocated": 3072 }]);
+    let fake = Fake::serve(move |line, _| match line {
+        "GET /api/v1/nodes/n1" => ok(node.clone()),
+        _ => ok(json!({ "running_only": false, "disk": 2 })),
+    });
+    for (factor, is_over) in [("2", true), ("3", false)] {
+        let ended = fake.run(&["node", "set", "n1", "--overcommit-disk", factor]).await;
+        assert_eq!((ended.code, ended.err.contains("pool fast of n1 has")), (0, is_over), "{ended:?}");
+    }
+}

@@ -4,7 +4,7 @@
 use super::{
     guest::Guest,
     shell::{CommandResult, Shell},
-    support::{SMALL_BALLOON, ctl, three_with_tiny, until},
+    support::{SMALL_BALLOON, ctl, refused, three_with_tiny, until},
 };
 use anyhow::{Context, Result};
 use waifud_api::client::Client;
@@ -153,15 +153,15 @@ async fn cloud_init_completion_is_recorded_per_guest(
     assert!(own.starts_with("i-") && own != other, "{own} {other}");
 
     let mut report = |id: &str| alice.fetch(&format!("--post-data 'hostname=alice&instance_id={id}'"), &path);
-    let refused = report(&other)?;
-    assert!(!refused.succeeded() && refused.output.contains("409"), "{refused:?}");
+    let foreign = report(&other)?;
+    assert!(!foreign.succeeded() && foreign.output.contains("409"), "{foreign:?}");
     assert_eq!(cloud_init_done(&cluster.client(2), "alice").await, None);
     for _ in 0..2 {
         let accepted = report(&own)?;
         assert!(accepted.succeeded(), "{accepted:?}");
     }
-    // This must rely on the report: these guests run no SSH server that could be asked instead.
-    ctl(cluster, 1, &["wait", "alice", "--for", "cloud-init"])?;
+    // The report ends the wait. These guests have no agent and no SSH server that could give the result.
+    refused(cluster, 1, &["wait", "alice", "--for", "cloud-init"], "has ended, but its result is unknown")?;
     assert!(ctl(cluster, 3, &["show", "alice"])?.contains("done, as reported by its guest"));
     assert_eq!(cloud_init_done(&cluster.client(2), "bob").await, None);
     Ok(())

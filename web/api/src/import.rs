@@ -68,6 +68,9 @@ vm_struct! {
             /// Its description. Since feature level 4.
             #[serde(default, skip_serializing_if = "String::is_empty")]
             pub description: String,
+            /// Whether it is protected against deletion. Since feature level 5.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub protected: bool,
         }
         requested(hardware)
     }

@@ -67,7 +67,8 @@ pub struct SignInLink {
     pub token: String,
     /// Until when it can be used.
     pub expires_at: Time,
-    /// The link for each node that is alive, the answering one first. Only one of them can be used.
+    /// The link for each address in the settings of single sign-on, and then for each node that is alive, the
+    /// answering one first. Only one of them can be used.
     pub urls: Vec<String>,
 }
 

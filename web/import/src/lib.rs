@@ -80,6 +80,7 @@ pub struct Machine {
     description: String,
     /// Each becomes a label with the value `true`.
     tags: Vec<String>,
+    protected: bool,
     cpus: Option<u32>,
     memory: Option<ByteSize>,
     firmware: Option<Firmware>,

@@ -101,6 +101,7 @@ impl Plan {
                 arch: machine.arch,
                 labels,
                 description,
+                protected: machine.protected,
                 bridges: choices.bridges,
                 stopped: choices.stopped,
                 local_clock: machine.local_clock.unwrap_or(machine.is_windows),
@@ -153,6 +154,13 @@ impl Plan {
         }
     }
 
+    /// Leaves out what a cluster takes only from feature level 5 on.
+    pub fn keep_to_fourth_level(&mut self) {
+        if std::mem::take(&mut self.vm.protected) {
+            self.notes.push(format!("its protection is not kept; afterwards, run waifuctl protect {}", self.vm.name));
+        }
+    }
+
     /// The plan for people: titles, each with any number of lines.
     pub fn lines(&self, place: &str) -> Vec<(&'static str, Vec<String>)> {
         let vm = &self.vm;
@@ -171,6 +179,7 @@ impl Plan {
             ("name", vec![vm.name.to_string()]),
             ("labels", vm.labels.iter().map(|(key, value)| format!("{key}={value}")).collect()),
             ("description", vm.description.lines().take(1).map(str::to_owned).collect()),
+            ("protection", only_if(vm.protected, "against deletion")),
             ("node", vec![place.to_owned()]),
             ("pool", only_if(!vm.pool.is_default(), vm.pool.as_str())),
             ("cpus", setting("cpus", &vm.cpus)),

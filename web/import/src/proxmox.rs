@@ -166,6 +166,7 @@ impl<'a> Config<'a> {
             name: self.get("name").unwrap_or_default().to_owned(),
             description: percent_encoding::percent_decode_str(&description).decode_utf8_lossy().into_owned(),
             tags: tags.map(str::to_owned).collect(),
+            protected: self.get("protection").is_some_and(|is| !proxmox_notes::is_off(is)),
             cpus: Some(number("vcpus", number("sockets", 1)?.saturating_mul(number("cores", 1)?))?),
             memory: Some(ByteSize::mib(number("memory", 512)?.into())),
             firmware: Some(if self.get("bios") == Some("ovmf") { Firmware::Uefi } else { Firmware::Bios }),

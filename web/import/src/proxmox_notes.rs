@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The settings that are read, that matter only to Proxmox, or that every VM has in some form.
 const HARMLESS: &str = "name description tags cores sockets vcpus memory arch boot bootdisk scsihw ostype localtime machine meta \
-    digest parent vmgenid agent hotplug tablet rng keyboard template shares vmstatestorage tpmstate";
+    digest parent vmgenid agent hotplug tablet rng keyboard template shares vmstatestorage tpmstate protection";
 /// The same for the options of drives and of cards.
 const OF_DRIVES: &str =
     "file volume size format media discard iothread ssd cache aio backup replicate shared detect_zeroes queues";

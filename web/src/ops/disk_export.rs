@@ -152,6 +152,7 @@ pub(crate) async fn to_vm(
     let import = vm_value! {
         VmImport {
             description: String::new(),
+            protected: false,
             name: query.to,
             cpus: former.as_ref().map_or(1, |spec| spec.cpus),
             memory: query.memory.map(ByteSize::bytes).or(former.as_ref().map(|spec| spec.memory)).unwrap_or_else(VmCreate::default_memory),

@@ -104,11 +104,13 @@ pub(crate) async fn create_link(app: &App, author: &Author) -> Result<Done<SignI
     let index = author.propose_token(&app.consensus, id, Command::Session(command)).await?;
 
     let observed = app.observed();
-    let mut nodes = app.consensus.read(|view| view.nodes()).await?;
+    let (mut nodes, sso) = app.consensus.read(|view| Ok((view.nodes()?, view.sso()?))).await?;
     nodes.retain(|node| node.id == app.node || observed.takes_part(node.id));
     nodes.sort_by_key(|node| node.id != app.node);
+    let named = sso.provider.map(|provider| provider.urls).unwrap_or_default();
+    let origins = named.into_iter().chain(nodes.iter().map(|node| view::panel_url(app, node)));
     // Browsers do not send the fragment, so the secret is in no log of a proxy.
-    let urls = nodes.iter().map(|node| format!("{}/sign-in#{secret}", view::panel_url(app, node))).collect();
+    let urls = origins.map(|origin| format!("{origin}/sign-in#{secret}")).collect();
     let value = SignInLink { token: secret.to_string(), expires_at: link_until.into(), urls };
     Ok(Done { index, replayed: false, value })
 }

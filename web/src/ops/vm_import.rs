@@ -67,6 +67,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     let mut spec = spec_of(import)?;
     let needed = if import.local_clock || import.start_order.is_some() { level::THIRD } else { level::SECOND };
     let needed = if import.description.is_empty() { needed } else { level::FOURTH };
+    let needed = if import.protected { level::FIFTH } else { needed };
     app.consensus.check_level(needed.max(settings::level_of(&spec))).map_err(ControlError::Propose)?;
     spec.hardware.one_socket = app.consensus.check_level(level::THIRD).is_ok();
     windows::spell_zone(app, &mut spec.hardware.time_zone)?;
@@ -155,6 +156,7 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
     }
     let plain = VmSpec::new(import.cpus, import.memory, import.root.size, ImageRef::none());
     let mut spec = VmSpec { labels: import.labels.clone(), description: import.description.clone(), hardware, ..plain };
+    spec.protected = import.protected;
     change::assign_pools(&mut spec, &Default::default())
         .and_then(|()| change::check(&spec))
         .map_err(ControlError::rejected)?;

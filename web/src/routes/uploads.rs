@@ -164,6 +164,9 @@ async fn read(app: &App, caller: &Caller, wanted: UploadImport) -> Result<(Machi
     if app.consensus.check_level(level::FOURTH).is_err() {
         plan.keep_to_third_level();
     }
+    if app.consensus.check_level(level::FIFTH).is_err() {
+        plan.keep_to_fourth_level();
+    }
     Ok((machine, plan))
 }
 

@@ -68,6 +68,19 @@ async fn cordoned_node_takes_no_vms_and_last_node_stays() {
 }
 
 #[tokio::test]
+async fn removal_of_a_silent_node_advises_no_evacuation() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    node.post("/api/v1/vms", r#"{"name":"web-1","template":"tiny","node":"n2"}"#).await;
+    cluster.cut();
+    let text = node.call(delete("/api/v1/nodes/n2?dry_run=true")).await.summary();
+    assert!(
+        text.contains("failover --from-node n2") && text.contains("--lost") && !text.contains("evacuate"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
 async fn removing_a_node_with_vms_requires_force() {
     let cluster = Cluster::start(2).await;
     let node = &cluster.nodes[0];

@@ -1,12 +1,14 @@
 //! Where new VMs are placed, and the defaults that they get from the nodes.
 
-use crate::fixture::{Cluster, DEADLINE, Node, json};
+use crate::fixture::{Cluster, DEADLINE, NOW, Node, json};
 use http::Method;
 use serde_json::Value;
 use waifud_model::{
     command::{Actor, Command},
+    ids::Generation,
     level, network,
     node::Platform,
+    observed::{VmObservation, VmState},
 };
 
 /// Reports what the node can give to its guests, and waits until `other` has applied it.
@@ -55,6 +57,41 @@ async fn stopped_vms_spread_where_only_running_ones_count() {
         nodes.push(created(node, r#"{"template":"tiny","memory":"4G","start":false}"#).await["node"].clone());
     }
     assert_eq!(["n1", "n2", "n3"].map(|name| nodes.iter().filter(|node| *node == name).count()), [4; 3]);
+}
+
+/// Two nodes that count only running VMs. On n1, `waiting` does not fit beside `running`.
+async fn with_full_node() -> Cluster {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    let set = node.call(json(Method::PATCH, "/api/v1/cluster/settings", r#"{"running_only":true}"#)).await;
+    assert!(set.status.is_success(), "{}", set.text());
+    created(node, r#"{"name":"running","template":"tiny","node":"n1","memory":"4G"}"#).await;
+    created(node, r#"{"name":"waiting","template":"tiny","node":"n1","memory":"4G","start":false}"#).await;
+    cluster
+}
+
+#[tokio::test]
+async fn refused_start_names_no_silent_node() {
+    let cluster = with_full_node().await;
+    let refusal = async || cluster.nodes[0].post("/api/v1/vms/waiting/start", "").await.summary();
+    assert!(refusal().await.contains("waifuctl migrate waiting --to n2"));
+    cluster.cut();
+    let text = refusal().await;
+    assert!(text.contains("stop some of running") && !text.contains("n2"), "{text}");
+}
+
+#[tokio::test]
+async fn failed_vm_is_lost_unless_it_waits_for_memory() {
+    let cluster = with_full_node().await;
+    let node = &cluster.nodes[0];
+    let id = serde_json::from_value(node.get("/api/v1/vms/running").await.json()["id"].clone()).unwrap();
+    for lacks_memory in [false, true] {
+        let failed = VmObservation::new(VmState::Failed, Generation::FIRST, NOW);
+        node.observe_vm(1, id, VmObservation { lacks_memory, ..failed });
+        // The cluster's state comes first.
+        let status = node.get("/api/v1/backup-status").await.json()[1].clone();
+        assert_eq!(status["lost"].is_null(), lacks_memory, "{status}");
+    }
 }
 
 #[tokio::test]

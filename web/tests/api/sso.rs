@@ -271,3 +271,10 @@ async fn test_names_only_the_refused_redirect_uri() {
     assert!(answer.text().contains("add them to its client: https://unknown:7443/sign-in\""), "{}", answer.text());
     assert!(outcome(&set(json!({ "client_secret": "wrong" })).await).contains("does not accept the client's id"));
 }
+
+#[tokio::test]
+async fn link_prefers_the_address_that_people_use() {
+    let (cluster, _provider) = set_up(1, &Key::new()).await;
+    let link = cluster.nodes[0].post("/api/v1/session/links", "").await.json();
+    assert_eq!(link["urls"][0], format!("{}/sign-in#{}", OWN.1, link["token"].as_str().unwrap()));
+}

@@ -120,8 +120,11 @@ impl Loss {
         match outlook {
             _ if vm.desired == Desired::Stopped => self.notes.push(format!("{name} is on {owner} now, and stopped.")),
             _ if state == VmState::Running => {
-                let lost = vm.moves.failovers.last().and_then(|last| last.lost);
-                let lost = lost.map(|seconds| format!(" (lost at most {seconds} s)")).unwrap_or_default();
+                let lost = match vm.moves.failovers.last().map(|last| (last.lost, last.by.is_manual())) {
+                    Some((Some(seconds), true)) => format!(" (its disks went back {seconds} s)"),
+                    Some((Some(seconds), false)) => format!(" (lost at most {seconds} s)"),
+                    _ => String::new(),
+                };
                 self.running.push(format!("{name} on {owner}{lost}"));
             }
             Some(Outlook::Down { why, .. }) => {

@@ -129,6 +129,8 @@ pub struct Names {
     /// The bridges that VMs may use on the node.
     pub bridges: Vec<BridgeName>,
     pub is_deleting: bool,
+    /// Whether the node is silent.
+    pub is_silent: bool,
     /// Whether the node counts only the memory of running VMs.
     pub running_only: bool,
     /// How to make room for a start.

@@ -71,10 +71,17 @@ pub(super) fn describe(reject: &Reject, names: &Names) -> Problem {
         ),
         Reject::NodeHasVms { node, count } => {
             let node = names.node(*node);
-            Problem::new(ProblemCode::InUse, format!("node {node} has {}, which would be lost with it", vms(*count)))
-                .with_remedy(format!(
+            let remedy = if names.is_silent {
+                format!(
+                    "{node} is silent. Bring it back; or first run waifuctl failover --from-node {node} and waifuctl backup restore --lost --from-node {node}, and then waifuctl node remove {node} --force"
+                )
+            } else {
+                format!(
                     "waifuctl node evacuate {node} moves them away; or delete them (waifuctl list --node {node}), or waifuctl node remove {node} --force"
-                ))
+                )
+            };
+            Problem::new(ProblemCode::InUse, format!("node {node} has {}, which would be lost with it", vms(*count)))
+                .with_remedy(remedy)
         }
         Reject::LastNode => Problem::new(ProblemCode::LastNode, "this is the last node, and it holds the whole state")
             .with_remedy("to give up the cluster, stop waifud and remove its data directory"),
@@ -141,7 +148,7 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
         Reject::Protected(id) => {
             let vm = names.vm(*id);
             Problem::new(ProblemCode::Protected, format!("VM {vm} is protected: neither it nor a disk of it goes away"))
-                .with_remedy(format!("to delete it anyway, first run: waifuctl unprotect {vm}"))
+                .with_remedy(format!("to do this anyway, first run: waifuctl unprotect {vm}"))
         }
         Reject::NotRunning(id) => {
             let vm = names.vm(*id);
@@ -321,5 +328,18 @@ fn amount(resource: Resource, n: u64) -> String {
     match resource {
         Resource::Cpus => n.to_string(),
         Resource::Memory | Resource::Disk => ByteSize::bytes(n).to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waifud_model::ids::VmId;
+
+    #[test]
+    fn remedy_for_a_protected_vm_fits_every_command() {
+        let id = VmId::from_random([1; 16]);
+        let remedy = describe(&Reject::Protected(id), &Names::default()).remedy;
+        assert_eq!(remedy, Some(format!("to do this anyway, first run: waifuctl unprotect {id}")));
     }
 }

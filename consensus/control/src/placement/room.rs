@@ -1,6 +1,7 @@
 //! What to tell people about a node that promises more than it has.
 
 use crate::{Control, error::ControlError};
+use std::collections::BTreeSet;
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     ids::NodeId,
@@ -16,7 +17,14 @@ use waifud_model::{
 const NAMED: usize = 5;
 
 /// What to stop, and where to move a VM for whose start a node `lacks` so many bytes.
-pub(crate) fn remedy(view: &View<'_>, scope: &Scope, vm: &Vm, node: NodeId, lacks: u64) -> Result<String, ReadError> {
+pub(crate) fn remedy(
+    view: &View<'_>,
+    scope: &Scope,
+    alive: &BTreeSet<NodeId>,
+    vm: &Vm,
+    node: NodeId,
+    lacks: u64,
+) -> Result<String, ReadError> {
     let mut others = Vec::from_iter(view.vms_brief()?.into_iter().map(|brief| brief.vm));
     others.retain(|other| {
         other.desired != Desired::Stopped && scope.has(&other.spec.labels) && other.holders().any(|id| id == node)
@@ -39,13 +47,14 @@ pub(crate) fn remedy(view: &View<'_>, scope: &Scope, vm: &Vm, node: NodeId, lack
         shortages(&host.capacity, &taken, wanted.cpus, wanted.memory, wanted.disk).is_empty()
     };
     let mut hosts = view.hosts()?.into_iter().map(Node::inflated).filter(|host| {
-        !host.cordoned && vm.holders().all(|id| id != host.id) && vm.spec.node_labels.missing_in(&host.labels).is_none()
+        alive.contains(&host.id)
+            && !host.cordoned
+            && vm.holders().all(|id| id != host.id)
+            && vm.spec.node_labels.missing_in(&host.labels).is_none()
     });
     let verb = if node == vm.node { "migrate" } else { "replicate" };
     ways.extend(
-        hosts
-            .find(has_room)
-            .map(|Node { name, .. }| format!("use {name}, if it is up: waifuctl {verb} {} --to {name}", vm.name)),
+        hosts.find(has_room).map(|Node { name, .. }| format!("use {name}: waifuctl {verb} {} --to {name}", vm.name)),
     );
     ways.push(format!("give it less: waifuctl resize {} -m SIZE --memory-max none", vm.name));
     let why = if node == vm.node { "" } else { "its replica or its move needs room there too: " };

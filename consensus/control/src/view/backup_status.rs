@@ -13,6 +13,7 @@ use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     backup::{self, Backup, Coverage, FailedBackup},
     ids::{NodeId, VmId},
+    level,
     name::{PoolName, TargetName},
     node::Node,
     observed::VmState,
@@ -86,7 +87,12 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
     let is_drill = control.backups.is_drill();
     let lost = move |vm: &Vm, node: Option<&Node>, newest: Option<&Backup>| {
         let is_on_ceph = node.is_some_and(|node| vm.spec.is_on_ceph(&node.pools));
-        let may_wait = node.is_some_and(|node| node.host.overcommit.running_only);
+        let running_only = node.is_some_and(|node| node.host.overcommit.running_only);
+        // An older build does not report whether a VM has failed for lack of memory.
+        let may_wait = observed.seen(vm.node).is_some_and(|owner| {
+            (running_only && owner.level.level < level::FIFTH)
+                || owner.vms.get(&vm.id).is_some_and(|seen| seen.lacks_memory)
+        });
         let can_fail_over = (is_on_ceph && vm.node != me && crate::view::vm_status(vm, &observed).silent.is_some())
             || has_newer_replica(vm, newest, &observed);
         if is_drill || !can_fail_over { lost(vm, &observed, &observer.pools(vm.node), me, may_wait) } else { None }

@@ -78,7 +78,7 @@ pub enum ScheduleError {
     Interval(String),
     #[error("the unit {0} is given twice")]
     Twice(&'static str),
-    #[error("{0:?} is not a time of day, such as 03:00, \"sat 22:30\" or \"mon-fri 18:00\"")]
+    #[error("{0:?} is not a time of day from 00:00 to 23:59, such as 03:00, \"sat 22:30\" or \"mon-fri 18:00\"")]
     Times(String),
 }
 

@@ -190,7 +190,7 @@ mod tests {
             assert_eq!(text.parse::<Times>().unwrap().to_string(), shown);
         }
         for text in ["", "3", "3pm", "24:00", "03:60", "3:5", "mo 03:00", "sat", "03:00 04:00"] {
-            assert!(text.parse::<Times>().is_err(), "{text}");
+            assert!(text.parse::<Times>().unwrap_err().to_string().contains("from 00:00 to 23:59"), "{text}");
         }
     }
 }

@@ -125,7 +125,9 @@ pub(super) fn fail_over(
     migrations::leave_detached(work, &mut edit.after, edit.before.node, &format!("{id} {}", point.snapshot))?;
     let [from, to] = [&edit.before, &edit.after].map(|vm| rules::nodes::find(work.view, vm.node));
     let by = if lost.is_some() { FailoverPolicy::Automatic } else { FailoverPolicy::Manual };
-    let failover = Failover { at: work.now, from: from?.name, by, lost };
+    let back = work.now.since(point.at).as_secs();
+    let manual_loss = (work.level >= waifud_model::level::FIFTH).then(|| u32::try_from(back).unwrap_or(u32::MAX));
+    let failover = Failover { at: work.now, from: from?.name, by, lost: lost.or(manual_loss) };
     edit.after.moves.lease = edit.before.moves.lease.clone().map(|lease| match lease.standing {
         Standing::Held => lease.ended(Standing::TakenOver, work.now),
         _ => lease,
@@ -134,7 +136,7 @@ pub(super) fn fail_over(
     migrations::change_owner(work, &edit.before, &edit.after)?;
     let how = match lost {
         Some(lost) => format!("automatically, losing at most {lost} s"),
-        None => format!("{} s back", work.now.since(point.at).as_secs()),
+        None => format!("{back} s back"),
     };
     let changes = Changes::none().diff("node", &failover.from, &to?.name).set("failover", how);
     let changes = changes.and(super::super::differences::diff(&arrived, &edit.after.spec));

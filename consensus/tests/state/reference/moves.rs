@@ -64,12 +64,13 @@ impl Reference {
                 if *any_platform {
                     vm.spec.hardware.take_any_platform();
                 }
-                self.fail_over(
-                    self.with_disks(&vm, point.snapshot, &point.disks),
-                    replica.node,
-                    0,
-                    FailoverPolicy::Manual,
-                )
+                let restored = self.with_disks(&vm, point.snapshot, &point.disks);
+                let mut vm = self.fail_over(restored, replica.node, 0, FailoverPolicy::Manual);
+                if self.state.cluster.iter().any(|cluster| cluster.feature_level >= 5) {
+                    let back = self.state.log_time.since(point.at).as_secs();
+                    vm.moves.failovers.last_mut().unwrap().lost = Some(u32::try_from(back).unwrap_or(u32::MAX));
+                }
+                vm
             }
             MigrationCommand::CephFailover(command) => self.fail_over_on_ceph(command)?,
             MigrationCommand::Lease(command) => self.lease_command(command)?,

@@ -120,8 +120,8 @@ async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Droppe
     tell_next_run(context, at, all.iter().find(is_its_own).and_then(|listed| listed.next_at)).await?;
     if !all.iter().any(|schedule| schedule.cluster) {
         let when = at.map_or_else(|| "--every 1d".to_owned(), |at| format!("--at '{at}'"));
-        context
-            .hint(&format!("back up the cluster's state too: waifuctl backup schedule --cluster {when} --keep 7d,4w"));
+        let command = format!("waifuctl backup schedule --cluster {when} --keep 7d,4w --target {target}");
+        context.hint(&format!("back up the cluster's state too: {command}"));
     }
     Ok(())
 }

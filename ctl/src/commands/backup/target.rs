@@ -170,7 +170,8 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     if lost.iter().any(|status| status.lost.is_some() && status.newest.is_some()) {
         context.hint("it has backups of VMs that are lost or not in this cluster: waifuctl backup restore --lost");
     } else if !target.read_only && context.value(context.client.backup_schedules().await?).is_empty() {
-        context.hint("back up every VM daily: waifuctl backup schedule --all --every 1d --keep 7d,4w,6mo");
+        let command = format!("waifuctl backup schedule --all --every 1d --keep 7d,4w,6mo --target {name}");
+        context.hint(&format!("back up every VM daily: {command}"));
         context.hint("add --at 03:00 to choose the hour");
     }
     Ok(())

@@ -29,7 +29,7 @@ use waifud_import::{self as import, Machine, Plan};
 use waifud_model::{
     hardware::{CardMacs, CardModel, DiskBus},
     labels::Label,
-    level::THIRD,
+    level::{FIFTH, THIRD},
     name::{DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
 };
@@ -169,6 +169,9 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
     }
     if !plan.vm.description.is_empty() && context.value(context.client.cluster().await?).feature_level <= THIRD {
         plan.keep_to_third_level();
+    }
+    if plan.vm.protected && context.value(context.client.cluster().await?).feature_level < FIFTH {
+        plan.keep_to_fourth_level();
     }
     let preview = context.client.preview_import(&plan.vm).await.inspect_err(|error| {
         if error.problem().is_some_and(|problem| problem.code == ProblemCode::NoNodeFits) {

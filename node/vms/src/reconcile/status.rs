@@ -113,6 +113,7 @@ pub(super) struct Guest {
     pub(super) cloud_init_done: bool,
     /// The kinds of changes that it has not applied.
     pub(super) waits: Waits,
+    pub(super) lacks_memory: bool,
 }
 
 #[derive(Debug)]
@@ -139,15 +140,22 @@ impl Statuses {
 
     /// Records a VM's state. Without a generation the last one is kept: the VM does not satisfy the record yet.
     pub(super) fn record_state(&self, vm: VmId, state: VmState, generation: Option<Generation>) {
-        let before = self.get(vm).map(|status| status.observation);
-        let guest =
-            before.map(|seen| Guest { started: None, cloud_init_done: seen.cloud_init_done, waits: seen.waits });
-        self.record_guest(vm, state, generation, guest.unwrap_or_default());
+        self.record_guest(vm, state, generation, self.last_guest(vm));
+    }
+
+    /// The state and its cause are published together, so that no node takes a VM that waits for memory for a lost one.
+    pub(super) fn record_failed(&self, vm: VmId, generation: Option<Generation>, lacks_memory: bool) {
+        self.record_guest(vm, VmState::Failed, generation, Guest { lacks_memory, ..self.last_guest(vm) });
+    }
+
+    fn last_guest(&self, vm: VmId) -> Guest {
+        let Some(seen) = self.get(vm).map(|status| status.observation) else { return Guest::default() };
+        Guest { cloud_init_done: seen.cloud_init_done, waits: seen.waits, ..Guest::default() }
     }
 
     /// Records a VM's state and what else an observation of its guest showed.
     pub(super) fn record_guest(&self, vm: VmId, state: VmState, generation: Option<Generation>, guest: Guest) {
-        let Guest { started, cloud_init_done, waits } = guest;
+        let Guest { started, cloud_init_done, waits, lacks_memory } = guest;
         let mut vms = lock(&self.vms);
         let before = vms.get(&vm).map(|status| status.observation);
         let generation = generation.or(before.map(|seen| seen.generation)).unwrap_or_default();
@@ -162,7 +170,7 @@ impl Statuses {
             _ => SeenBySet::default(),
         };
         let unseen = goes_on && before.is_some_and(|seen| seen.unseen);
-        let now = VmObservation { state, generation, since, seen_by, cloud_init_done, unseen, waits };
+        let now = VmObservation { state, generation, since, seen_by, cloud_init_done, unseen, lacks_memory, waits };
         let status = vms.entry(vm).or_insert_with(|| VmStatus::new(now));
         status.has_started |= started.is_some();
         if !goes_on {
@@ -356,6 +364,16 @@ mod tests {
                 "stopped 2 50000 - -"
             ]
         );
+    }
+
+    #[test]
+    fn lack_of_memory_is_published_only_with_its_failure() {
+        let sent = Arc::new(Published::default());
+        let statuses = Statuses::new(Arc::clone(&sent) as Arc<dyn Observations>, Arc::new(At(5)));
+        let vm = VmId::from_random([1; 16]);
+        statuses.record_failed(vm, Some(Generation(1)), true);
+        statuses.record_state(vm, VmState::Failed, None);
+        assert_eq!(*lock(&sent.0), ["failed 1 5 -w -", "failed 1 5 - -"]);
     }
 
     #[test]

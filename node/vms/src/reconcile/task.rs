@@ -351,7 +351,8 @@ impl Task {
         let domain = seen.domain.as_ref();
         let done_in = domain.and_then(|domain| domain.cloud_init_done);
         let cloud_init_done = desired.is_some_and(|desired| done_in == Some(desired.vm.instance));
-        let guest = Guest { started: domain.and_then(|domain| domain.since), cloud_init_done, waits: plan.waits() };
+        let since = domain.and_then(|domain| domain.since);
+        let guest = Guest { started: since, cloud_init_done, waits: plan.waits(), lacks_memory: false };
         let needs_restart =
             |desired: &DesiredVm| domain.is_some_and(|seen| seen.state.is_active() && needs_restart(&desired.vm, seen));
         let is_behind = (seen.obstacle.is_some() && plan.hold.is_some()) || desired.is_some_and(needs_restart);
@@ -410,7 +411,8 @@ impl Task {
             // A failed step does not change the state of a guest that keeps running.
             let shown = statuses.get(self.id).map(|status| status.observation.state);
             if !matches!(shown, Some(VmState::Running | VmState::Paused)) {
-                statuses.record_state(self.id, VmState::Failed, desired.map(|desired| desired.vm.generation));
+                let lacks_memory = matches!(error, StepError::NoMemory { .. });
+                statuses.record_failed(self.id, desired.map(|desired| desired.vm.generation), lacks_memory);
             }
             // Reported once per problem. A silent hypervisor is a problem of the node, not of each VM.
             if self.failures == 1 {

@@ -282,3 +282,14 @@ fn tags_and_description_are_kept() {
     );
     assert!(format!("{plan:?}").contains("cannot be a label"));
 }
+
+#[test]
+fn protection_is_kept() {
+    let files = Files::new();
+    for (value, protected) in [("1", true), ("0", false)] {
+        files.write("a.conf", format!("protection: {value}\nvirtio0: a:disk.raw\n"));
+        let sent = files.import("a.conf");
+        assert_eq!(sent.plan.vm.protected, protected);
+        assert!(!files.shown(&sent).contains("protection:"));
+    }
+}

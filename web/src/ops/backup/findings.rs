@@ -77,7 +77,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     }
     let (cluster, vms): (Vec<_>, Vec<_>) =
         view::backup_status::own(app, scope).await?.into_iter().partition(|status| status.vm.is_none());
-    found.extend(coverage(&vms));
+    found.extend(coverage(&vms, &targets));
     let observed = app.observed();
     let nodes = app.consensus.read(|view| view.hosts()).await?;
     if nodes
@@ -85,7 +85,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         .find(|node| node.id == app.node || observed.alive(node.id).is_some())
         .is_some_and(|first| first.id == app.node)
     {
-        found.extend(coverage(&cluster));
+        found.extend(coverage(&cluster, &targets));
         found.extend(app.consensus.read(view::backup::targets).await?.iter().flat_map(of_target));
         found.extend(of_data(app, scope).await?);
     }
@@ -119,15 +119,17 @@ fn name(status: &BackupStatus) -> String {
     status.vm.as_ref().map_or_else(|| "the cluster's state".to_owned(), ToString::to_string)
 }
 
-fn coverage(all: &[BackupStatus]) -> Vec<Finding> {
+fn coverage(all: &[BackupStatus], targets: &[Target]) -> Vec<Finding> {
     let with = |state: Coverage| listed(all.iter().filter(|status| status.state == state.as_str()).map(name));
     let mut found = Vec::new();
     if let Some(names) = with(Coverage::None) {
         let vms = if all.iter().any(|status| status.vm.is_none()) { "--cluster" } else { "--all" };
         let remedy = if all.iter().all(|status| status.state != Coverage::None.as_str() || status.next_at.is_some()) {
             "waifuctl backup status shows when the schedule makes the first one".to_owned()
+        } else if let Some(Target { name: target, .. }) = targets.iter().find(|target| !target.read_only) {
+            format!("waifuctl backup schedule {vms} --every 1d --keep 7d,4w,6mo --target {target}")
         } else {
-            format!("waifuctl backup schedule {vms} --every 1d --keep 7d,4w,6mo")
+            "all targets are read-only: waifuctl backup target add NAME LOCATION".to_owned()
         };
         found.push(warning(format!("no backup: {names}"), "it cannot be restored after a loss", remedy));
     }
