@@ -42,13 +42,14 @@ use waifud_model::{
     firewall::Rule,
     forward::Forward,
     ids::{NodeId, VmId},
+    mesh::NetPeer,
     name::VmName,
     node::Node,
     reject::Reject,
     sso::Sso,
     state::ClusterInfo,
     time::Timestamp,
-    token::ApiToken,
+    token::{ApiToken, JoinToken},
 };
 
 /// The bits below this one count elections.
@@ -93,6 +94,8 @@ pub struct StateCopy {
     pub history: u64,
     pub vms: BTreeMap<VmId, VmName>,
     pub tokens: Vec<ApiToken>,
+    pub join_tokens: Vec<JoinToken>,
+    pub laptops: Vec<NetPeer>,
     pub forwards: Vec<Forward>,
     pub net_rules: Vec<Rule>,
     pub sso: Sso,
@@ -176,34 +179,27 @@ impl OpenFiles {
     async fn copy(&self) -> Result<StateCopy, StartError> {
         let last = self.log.clone().get_log_state().await.map_err(storage)?.last_log_id;
         let progress = self.state.progress();
-        let read = |db: &mut rusqlite::Connection| {
+        let (last, applied) = (last.max(progress.last), *self.state.watch().borrow());
+        let voters = progress.membership.membership().voter_ids().collect();
+        let read = move |db: &mut rusqlite::Connection| {
             let view = View::new(db);
-            let vms = view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect();
-            Ok::<_, ReadError>((
-                view.nodes()?,
-                view.cluster()?,
-                vms,
-                view.api_tokens()?,
-                view.forwards()?,
-                view.net_rules()?,
-                view.sso()?,
-            ))
+            Ok::<_, ReadError>(StateCopy {
+                applied,
+                last: last.map_or(0, |id| id.index()),
+                history: last.map_or(0, |id| epoch(id.committed_leader_id().term)),
+                vms: view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect(),
+                tokens: view.api_tokens()?,
+                join_tokens: view.join_tokens()?,
+                laptops: view.net_peers()?,
+                forwards: view.forwards()?,
+                net_rules: view.net_rules()?,
+                sso: view.sso()?,
+                voters,
+                nodes: view.nodes()?,
+                cluster: view.cluster()?,
+            })
         };
-        let last = last.max(progress.last);
-        let (nodes, cluster, vms, tokens, forwards, net_rules, sso) = self.state.read(read).await.map_err(storage)?;
-        Ok(StateCopy {
-            applied: *self.state.watch().borrow(),
-            last: last.map_or(0, |id| id.index()),
-            history: last.map_or(0, |id| epoch(id.committed_leader_id().term)),
-            vms,
-            tokens,
-            forwards,
-            net_rules,
-            sso,
-            voters: progress.membership.membership().voter_ids().collect(),
-            nodes,
-            cluster,
-        })
+        self.state.read(read).await.map_err(storage)
     }
 
     async fn take_over(
@@ -231,7 +227,10 @@ impl OpenFiles {
         }
         let end = id(begin + entries.len() as u64 - 1);
         for outcome in self.state.apply(entries).await.map_err(storage)? {
-            if let Outcome::Rejected(reject) = outcome {
+            // A token may have ended with an earlier one.
+            if let Outcome::Rejected(reject) = outcome
+                && !matches!(reject, Reject::NoSuchToken(_))
+            {
                 return Err(TakeOverError::Refused(reject));
             }
         }

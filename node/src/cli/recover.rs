@@ -208,7 +208,7 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     if !is_drill {
         warn_if_working(&restore);
     }
-    if io::stdin().is_terminal() {
+    if io::stdin().is_terminal() || restore.others.survivors.iter().any(|other| other.quorum) {
         agree(matches, node.name.as_str())?;
     }
     let kept = restore.carry_out(address, is_drill).await?;
@@ -273,7 +273,13 @@ fn say_content(restore: &Restore) {
     if !revoked.is_empty() {
         output::hint(&format!("tokens that stay revoked: {}", tokens(&revoked)));
     }
-    output::hint("a revoked token is valid again if neither this node nor one that answers has its revocation");
+    let laptops = names(restore.deleted_laptops().iter().map(|laptop| &laptop.name));
+    if !laptops.is_empty() {
+        output::hint(&format!("laptops that stay deleted: {laptops}"));
+    }
+    output::hint(
+        "its join tokens end. Tokens and laptops come back, unless this node or one that answers lacks them now",
+    );
     let Ok(present) = &restore.replica.copy else {
         return output::hint(
             "nodes that were removed since are members again. Groups of single sign-on have their earlier rights",

@@ -12,7 +12,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use waifud_api::{headers, paths, token::ApiToken};
+use waifud_api::{headers, net::NetPeer, paths, token::ApiToken};
 use waifud_common::causes::chain;
 use waifud_consensus::recover::{epoch, takeovers};
 use waifud_gossip::{
@@ -23,6 +23,7 @@ use waifud_gossip::{
 use waifud_model::{
     command::Actor,
     ids::{NodeId, TokenId},
+    mesh::MeshKey,
     name::NodeName,
     token::Role,
 };
@@ -52,8 +53,16 @@ pub struct Survivor {
     pub last: u64,
     /// Whether it is in contact with a majority of the voters.
     pub quorum: bool,
-    /// The log index of its state, and the tokens that are valid there.
-    pub tokens: Option<(u64, BTreeSet<TokenId>)>,
+    pub access: Option<Access>,
+}
+
+/// The tokens and laptops that a copy of the state admits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Access {
+    /// The log index of that copy.
+    pub applied: u64,
+    pub tokens: BTreeSet<TokenId>,
+    pub laptops: Vec<MeshKey>,
 }
 
 /// A node about whose copy nothing is known.
@@ -158,8 +167,7 @@ async fn ask_one(peers: &Peers, node: NodeId, name: &NodeName) -> Result<Survivo
     let why = match timeout(WITHIN, get(peers, node, "/metrics")).await {
         Ok(Ok(page)) => match survivor(name, page.body()) {
             Some(survivor) => {
-                let listed = timeout(WITHIN, get(peers, node, paths::TOKENS)).await.ok().and_then(Result::ok);
-                return Ok(Survivor { tokens: listed.as_ref().and_then(tokens), ..survivor });
+                return Ok(Survivor { access: timeout(WITHIN, access(peers, node)).await.ok().flatten(), ..survivor });
             }
             None => "it reports no copy of the state".to_owned(),
         },
@@ -183,10 +191,15 @@ async fn get(peers: &Peers, node: NodeId, path: &str) -> Result<Response<String>
     Ok(Response::from_parts(head, String::from_utf8(body.to_vec())?))
 }
 
-fn tokens(list: &Response<String>) -> Option<(u64, BTreeSet<TokenId>)> {
-    let applied = list.headers().get(headers::APPLIED)?.to_str().ok()?.parse().ok()?;
-    let all: Vec<ApiToken> = serde_json::from_str(list.body()).ok()?;
-    Some((applied, all.iter().map(|token| token.id).collect()))
+async fn access(peers: &Peers, node: NodeId) -> Option<Access> {
+    let listed = get(peers, node, paths::TOKENS).await.ok()?;
+    let tokens: Vec<ApiToken> = serde_json::from_str(listed.body()).ok()?;
+    let laptops: Vec<NetPeer> = serde_json::from_str(get(peers, node, paths::NET_PEERS).await.ok()?.body()).ok()?;
+    Some(Access {
+        applied: listed.headers().get(headers::APPLIED)?.to_str().ok()?.parse().ok()?,
+        tokens: tokens.iter().map(|token| token.id).collect(),
+        laptops: laptops.into_iter().map(|laptop| laptop.key).collect(),
+    })
 }
 
 /// Parses the answer of `/metrics`.
@@ -200,7 +213,7 @@ fn survivor(name: &NodeName, page: &str) -> Option<Survivor> {
         history: epoch(number("waifud_raft_term")?),
         last: number("waifud_raft_last_log_index").filter(|last| *last > 0)?,
         quorum: number("waifud_raft_quorum")? == 1,
-        tokens: None,
+        access: None,
     })
 }
 
@@ -218,7 +231,7 @@ mod tests {
             history,
             last: 9,
             quorum,
-            tokens: None,
+            access: None,
         };
         Survey { survivors: (1..).zip(nodes).map(node).collect(), unasked: Vec::new() }
     }

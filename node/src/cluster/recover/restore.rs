@@ -7,14 +7,12 @@ use super::{RecoverError, Replica, begin, finish, io, put_in_place, remove, sync
 use crate::{
     cluster::{
         own_record::parked,
-        survivors::{self, Survey},
+        survivors::{self, Access, Survey},
     },
     config::Config,
     host::layout::{ClusterDir, Layout},
 };
 use std::{
-    cmp::Reverse,
-    collections::BTreeSet,
     net::SocketAddr,
     path::{Path, PathBuf},
     time::SystemTime,
@@ -23,11 +21,12 @@ use tempfile::TempDir;
 use waifud_common::files;
 use waifud_consensus::{
     backup::{self, UnsealError},
-    recover::{Files, StateCopy},
+    recover::{Files, StateCopy, takeovers},
 };
 use waifud_gossip::identity::{Ca, Identity, IdentityDir, NodeKey};
 use waifud_model::{
     command::{Actor, Command},
+    mesh::NetPeer,
     name::{NodeName, PoolName},
     node::Node,
     token::ApiToken,
@@ -128,19 +127,37 @@ impl Restore {
         Ok(kept)
     }
 
-    /// The backup's tokens that a node knows to be revoked, the newest first. Only a later state of the same history proves that.
-    pub fn revoked(&self) -> Vec<&ApiToken> {
-        let own = self.replica.copy.as_ref().ok().filter(|own| own.history == self.backup.history);
-        let own = own.map(|own| (own.applied.index, BTreeSet::from_iter(own.tokens.iter().map(|token| token.id))));
-        let states = self.others.with_history(self.backup.history).flat_map(|other| &other.tokens).chain(&own);
-        let later = Vec::from_iter(states.filter(|(index, _)| *index >= self.backup.applied.index));
-        let is_revoked = |token: &&ApiToken| later.iter().any(|(_, valid)| !valid.contains(&token.id));
-        let mut revoked = Vec::from_iter(self.backup.tokens.iter().filter(is_revoked));
-        revoked.sort_by_key(|token| Reverse(token.created_at));
-        revoked
+    /// What the copies admit that are later than the backup: that of this machine, and those of the nodes that answer.
+    fn later_access(&self) -> Vec<Access> {
+        let own = self.replica.copy.iter().map(|own| {
+            let tokens = own.tokens.iter().map(|token| token.id).collect();
+            let laptops = own.laptops.iter().map(|laptop| laptop.key).collect();
+            (own.history, Access { applied: own.applied.index, tokens, laptops })
+        });
+        let others = self.others.survivors.iter().filter_map(|other| Some((other.history, other.access.clone()?)));
+        let later = own.chain(others).filter(|(history, access)| match *history == self.backup.history {
+            true => access.applied >= self.backup.applied.index,
+            false => takeovers(*history) >= takeovers(self.backup.history),
+        });
+        later.map(|(_, access)| access).collect()
     }
 
-    /// Records this machine's key and address, and revokes those tokens again. Later, an address changes only on the word of other members, and there may be none.
+    /// The backup's tokens that a later copy lacks.
+    pub fn revoked(&self) -> Vec<&ApiToken> {
+        let later = self.later_access();
+        let is_revoked = |token: &&ApiToken| later.iter().any(|access| !access.tokens.contains(&token.id));
+        self.backup.tokens.iter().filter(is_revoked).collect()
+    }
+
+    /// The same for its laptops.
+    pub fn deleted_laptops(&self) -> Vec<&NetPeer> {
+        let later = self.later_access();
+        let is_deleted = |laptop: &&NetPeer| later.iter().any(|access| !access.laptops.contains(&laptop.key));
+        self.backup.laptops.iter().filter(is_deleted).collect()
+    }
+
+    /// Records this machine's key and address, and withdraws those again, with all join tokens. Later, an address changes only on
+    /// the word of other members, and there may be none.
     fn first_commands(&self, address: SocketAddr) -> Vec<(Actor, Command)> {
         let moved = |node: &Node, advertise| Command::UpdateNode {
             node: node.id,
@@ -159,10 +176,11 @@ impl Restore {
             first.push(moved(&self.node, address));
         }
         let node = self.node.id;
-        // A token takes its sessions along, so those come first.
-        let revoke = |token: &ApiToken| (Actor::Local { node, uid: 0 }, Command::RevokeApiToken(token.id));
-        let first = first.into_iter().map(|command| (Actor::Node(node), command));
-        first.chain(self.revoked().into_iter().map(revoke)).collect()
+        let withdrawn = (self.revoked().into_iter().map(|token| Command::RevokeApiToken(token.id)))
+            .chain(self.deleted_laptops().into_iter().map(|laptop| Command::RemoveNetPeer(laptop.name.clone())));
+        let of_joining = self.backup.join_tokens.iter().map(|token| Command::RevokeJoinToken(token.id));
+        let withdrawn = of_joining.chain(withdrawn).map(|command| (Actor::Local { node, uid: 0 }, command));
+        first.into_iter().map(|command| (Actor::Node(node), command)).chain(withdrawn).collect()
     }
 }
 

@@ -178,7 +178,7 @@ async fn vm_that_has_moved_since_keeps_its_disk_until_it_is_adopted() -> Result<
     }
     shows(&cluster, "disk list", "db.moved-").await?;
     let file = format!("{}.qcow2", cluster.client(1).vm(&"db".parse()?).await?.value.id);
-    for (node, command) in [(1, ["restore", &targets.text("nas.sheet")]), (2, ["rejoin", "--yes"])] {
+    for (node, command) in [(1, vec!["restore", &targets.text("nas.sheet"), "--yes"]), (2, vec!["rejoin", "--yes"])] {
         cluster.daemon(node).terminate(SOON)?;
         cluster.host(node).exec(program("waifud")?, command)?;
         cluster.start_daemon(node)?;

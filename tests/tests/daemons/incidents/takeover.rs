@@ -171,6 +171,8 @@ async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
         ensure!(cluster.waifuctl(1, &["token", "create", "--role", "viewer"])?.status.success());
     }
     let tokens = cluster.client(1).api_tokens().await?.value;
+    ensure!(cluster.waifuctl(1, &["net", "peer", "add", "laptop"])?.status.success());
+    join_token(&cluster, 1).await?;
     back_up(&cluster)?;
     cluster.client(1).revoke_api_token(tokens[0].id).await?;
     create(&cluster, 3, "younger").await?;
@@ -178,7 +180,11 @@ async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
     cluster.daemon(1).terminate(SOON)?;
     wait("a change without n1", async || label(&cluster, 2, 1).ok()).await?;
     cluster.client(2).revoke_api_token(tokens[1].id).await?;
-    let printed = waifud(&cluster, 1, &["restore", FILE, "--password-file", SECRET])?;
+    ensure!(cluster.waifuctl(2, &["net", "peer", "delete", "laptop", "--yes"])?.status.success());
+    let restore = ["restore", FILE, "--password-file", SECRET, "--yes"];
+    refused(&cluster, 1, &restore[..4], "use --yes")?;
+    let printed = waifud(&cluster, 1, &restore)?;
+    ensure!(printed.contains("laptops that stay deleted: laptop"), "{printed}");
     for words in ["last change is of 2", "newer VMs that it lacks: younger", "warning: the cluster works", "--drill"] {
         ensure!(printed.contains(words), "{words}: {printed}");
     }
@@ -193,7 +199,23 @@ async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
     for at in 1..=3 {
         works(&cluster, at, 3, 3).await?;
     }
-    ensure!(cluster.client(2).api_tokens().await?.value.is_empty(), "the revoked token has returned");
+    // The second time, all nodes have another history than the backup.
+    for is_repeated in [false, true] {
+        if is_repeated {
+            cluster.daemon(1).terminate(SOON)?;
+            let printed = waifud(&cluster, 1, &restore)?;
+            obey(&mut cluster, 1, &printed, "start it: ")?;
+            for at in [2, 3] {
+                obey(&mut cluster, at, &printed, "that is left: ")?;
+            }
+            for at in 1..=3 {
+                works(&cluster, at, 3, 3).await?;
+            }
+        }
+        let client = cluster.client(2);
+        ensure!(client.api_tokens().await?.value.is_empty() && client.join_tokens().await?.value.is_empty());
+        ensure!(client.net_peers().await?.value.is_empty());
+    }
 
     // A damaged replica, then a missing one.
     let raft = cluster.host(3).path(DATA).join("cluster/raft");
