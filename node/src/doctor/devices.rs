@@ -79,11 +79,11 @@ fn device(node: &Node, name: &DeviceName, source: &DeviceSource) -> Option<Findi
                 scan,
             ))
         }
-        (DeviceSource::Dir(path), _) if dirs::trusts_files(path) => Some(Finding::warning(
+        (DeviceSource::Dir(path), _) if let Some(path) = dirs::trusting_mount(path) => Some(Finding::warning(
             Check::Other,
             format!("{name}: {path} is mounted without nosuid and nodev"),
             dirs::DANGER,
-            dirs::remedy(path),
+            dirs::remedy(&path),
         )),
         _ => None,
     }

@@ -41,12 +41,18 @@ pub fn obstacle(path: &str) -> Option<String> {
     (!is_same).then(|| format!("{path} is missing, or has become a link; is its file system mounted?"))
 }
 
-/// Whether the host would honour a setuid program or a device that a guest creates there.
-pub fn trusts_files(path: &str) -> bool {
-    statvfs(path).is_ok_and(|system| !system.flags().contains(FsFlags::ST_NOSUID | FsFlags::ST_NODEV))
+/// The first mount, at this directory or below it, where the host would honour a setuid program or a device that a guest creates.
+pub fn trusting_mount(path: &str) -> Option<String> {
+    let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
+    let mounts = String::from_utf8_lossy(&mounts);
+    let points = mounts.lines().filter_map(|line| Some(line.split(' ').nth(1)?.replace("\040", " ")));
+    let trusts = |point: &String| {
+        statvfs(point.as_str()).is_ok_and(|system| !system.flags().contains(FsFlags::ST_NOSUID | FsFlags::ST_NODEV))
+    };
+    [path.to_owned()].into_iter().chain(points.filter(|point| Path::new(point).starts_with(path))).find(trusts)
 }
 
-/// What follows if it does.
+/// What follows from that.
 pub const DANGER: &str = "a guest could leave a program in that directory that makes a user of the node root";
 
 pub fn remedy(path: &str) -> String {

@@ -118,8 +118,8 @@ pub fn choose(
 ) -> Result<DeviceSource, (ProblemCode, String)> {
     if choice.kind == "dir" {
         let path = dirs::choose(&choice.id, own_dirs).map_err(|why| (ProblemCode::Invalid, why))?;
-        if dirs::trusts_files(&path) {
-            return Err((ProblemCode::Invalid, format!("{}; {}", dirs::DANGER, dirs::remedy(&path))));
+        if let Some(mount) = dirs::trusting_mount(&path) {
+            return Err((ProblemCode::Invalid, format!("{}; {}", dirs::DANGER, dirs::remedy(&mount))));
         }
         return Ok(DeviceSource::Dir(path));
     }

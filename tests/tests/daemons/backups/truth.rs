@@ -31,7 +31,12 @@ async fn status_names_a_missing_target_and_left_out_devices() -> Result<()> {
     let dir = shared.path().display().to_string();
     let add = format!("device add media --node n2 --dir {dir}");
     refused(&cluster, &add, &format!("mount --rbind -o nosuid,nodev {dir} {dir}"))?;
-    cluster.host(2).exec("mount", ["--rbind", "-o", "nosuid,nodev", &dir, &dir])?;
+    let mount = |dir: &str| cluster.host(2).exec("mount", ["--rbind", "-o", "nosuid,nodev", dir, dir]);
+    let below = format!("{dir}/my films");
+    cluster.host(2).exec("mount", ["--mkdir", "-t", "tmpfs", "none", &below])?;
+    mount(&dir)?;
+    refused(&cluster, &add, &format!("nodev '{below}'"))?;
+    mount(&below)?;
     ctl(&cluster, &add)?;
     ctl(&cluster, "set db --device media")?;
     shows(&cluster, "backup status", "db\tn2\tpartial").await?;
