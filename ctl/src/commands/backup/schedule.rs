@@ -127,10 +127,11 @@ async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Droppe
 }
 
 /// Asks if something has no schedule into any target without this one.
-async fn agree_to_end(context: &Context, wanted: &TimedBackupSchedule) -> Result<(), Failure> {
-    let all = context.client.timed_backup_schedules().await?.value;
-    let (own, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| is_same(one, wanted));
-    let Some(own) = own.first() else { return Ok(()) };
+async fn agree_to_end(
+    context: &Context,
+    own: &TimedBackupSchedule,
+    others: &[TimedBackupSchedule],
+) -> Result<(), Failure> {
     let mut vms = context.client.vms(&Default::default()).await?.value;
     vms.retain(|vm| covers(own, vm) && !others.iter().any(|other| covers(other, vm)));
     let whose = match vms.as_slice() {
@@ -143,7 +144,11 @@ async fn agree_to_end(context: &Context, wanted: &TimedBackupSchedule) -> Result
 }
 
 async fn end(context: &Context, wanted: &TimedBackupSchedule, now: bool) -> Result<(), Failure> {
-    agree_to_end(context, wanted).await?;
+    let all = context.client.timed_backup_schedules().await?.value;
+    let (own, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| is_same(one, wanted));
+    if let Some(own) = own.first() {
+        agree_to_end(context, own, &others).await?;
+    }
     let set = set_rule(context, context.client.set_timed_backup_schedule(wanted), now).await?;
     let target = set.target.as_ref().map(ToString::to_string).unwrap_or_default();
     let mut others = context.value(context.client.timed_backup_schedules().await?);
@@ -153,7 +158,14 @@ async fn end(context: &Context, wanted: &TimedBackupSchedule, now: bool) -> Resu
         others.retain(|other| other.labels.as_ref().is_some_and(|labels| has.contains_all(labels)));
     }
     let fate = if others.is_empty() { "its backups stay" } else { "" };
-    context.progress.done(&format!("{}: the schedule for {target} has ended", set.name()), fate);
+    if own.is_empty() {
+        context.hint(&format!(
+            "{}: there is no such schedule for {target}; waifuctl backup schedule lists all",
+            set.name()
+        ));
+    } else {
+        context.progress.done(&format!("{}: the schedule for {target} has ended", set.name()), fate);
+    }
     for other in others.iter().filter(|_| set.vm.is_some()) {
         context.hint(&format!("the schedule for {} still applies", other.name()));
     }

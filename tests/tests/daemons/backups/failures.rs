@@ -61,6 +61,7 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     assert!(!ctl(&cluster, "backup status")?.contains("is full"));
     refused(&cluster, "backup schedule db --off", "the last schedule that backs up db.")?;
     ctl(&cluster, "backup schedule db --off --yes")?;
+    shows(&cluster, "backup schedule db --off", "there is no such schedule").await?;
 
     let flip = "import sys; f = open(sys.argv[1], 'r+b'); f.seek(3 << 20); bit = f.read(1)[0] ^ 1; f.seek(3 << 20); f.write(bytes([bit]))";
     cluster.host(2).exec("python3", ["-c", flip, &largest_pack(&cluster, &dir)?])?;
