@@ -174,7 +174,7 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
             change(context, &wanted, *vm, &difference, cloud_init.as_deref()).await
         }
         Action::Label { node, fields, update } => label(context, &node, &fields, &update).await.map(|()| None),
-        Action::Forward { request, fields } => forward(context, &request, !fields.is_empty()).await.map(|()| None),
+        Action::Forward { request, fields, .. } => forward(context, &request, !fields.is_empty()).await.map(|()| None),
         Action::Delete { vm } => delete(context, *vm).await,
         Action::DeleteForward { forward, .. } => {
             context.value(wait::accepted(context.client.delete_forward(forward.id)).await?);

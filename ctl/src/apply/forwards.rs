@@ -6,13 +6,18 @@ use super::{
     plan::{Action, Object, Step},
     survey::describe,
 };
-use crate::{context::Context, exit::Failure, views::forward::requested_target};
+use crate::{
+    context::Context,
+    exit::Failure,
+    views::forward::{is_wider, requested_target},
+};
 use std::collections::BTreeMap;
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     exit::Exit,
     forward::{ForwardCreate, ForwardCreateQuery},
     problem::Problem,
+    vm_change::Loss,
 };
 use waifud_model::{
     firewall::{Rule, Service, spelled},
@@ -40,6 +45,10 @@ pub(super) async fn steps(
         let object = Object::forward(request.opening());
         let old = present.get(object.name.as_str());
         let fields = old.map(|old| differences(old, &request)).unwrap_or_default();
+        let losses = Vec::from_iter(old.filter(|old| is_wider(&request, &old.from)).map(|old| Loss {
+            of: Loss::RULES.to_owned(),
+            text: format!("this opens the {object} to more than {}", sources(old)),
+        }));
         let trial = ForwardCreateQuery { replace: true, dry_run: true };
         let (action, notes) = if let Some(closed) = closed_target(&request, network, &rules) {
             let ports = Service::behind(request.ports);
@@ -53,16 +62,16 @@ pub(super) async fn steps(
             let why = vec![format!("it overlaps the forward {other} of these files")];
             (Action::Cannot { fields, why, exit: Exit::Usage }, Vec::new())
         } else if request.vm.as_ref().is_some_and(&is_coming) {
-            (Action::Forward { request, fields }, vec!["it is checked after the step for its VM".to_owned()])
+            (Action::Forward { request, fields, losses }, vec!["it is checked after the step for its VM".to_owned()])
         } else if let Some(other) = deleted.iter().find(|other| overlap(other, &request)) {
             let note = format!("it is checked after the deletion of {}", other.opening());
-            (Action::Forward { request, fields }, vec![note])
+            (Action::Forward { request, fields, losses }, vec![note])
         } else {
             match context.client.add_forward(&request, trial, &IdempotencyKey::random()).await {
-                Ok(answer) => (Action::Forward { request, fields }, context.value(answer).warnings),
+                Ok(answer) => (Action::Forward { request, fields, losses }, context.value(answer).warnings),
                 // The cluster's last check is by its present rules and labels. The one above has used those after the plan.
                 Err(ClientError::Problem(problem)) if is_closed_now(&request, &problem) => {
-                    (Action::Forward { request, fields }, Vec::new())
+                    (Action::Forward { request, fields, losses }, Vec::new())
                 }
                 Err(ClientError::Problem(problem)) => {
                     (Action::Cannot { fields, why: vec![describe(&problem)], exit: problem.exit() }, Vec::new())

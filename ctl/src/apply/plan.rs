@@ -108,6 +108,7 @@ pub(crate) enum Action {
     Forward {
         request: ForwardCreate,
         fields: Vec<Field>,
+        losses: Vec<Loss>,
     },
     /// Adds a rule of the firewall, in one request with the others.
     Rule {
@@ -189,9 +190,13 @@ impl Action {
         }
     }
 
-    /// The protections that its VM loses.
+    /// The protections that a VM loses by it.
     pub(crate) fn losses(&self) -> &[Loss] {
-        if let Self::Change { difference, .. } = self { &difference.losses } else { &[] }
+        match self {
+            Self::Change { difference, .. } => &difference.losses,
+            Self::Forward { losses, .. } => losses,
+            _ => &[],
+        }
     }
 
     /// The data that the action deletes.

@@ -75,6 +75,9 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     }
     list_snapshots(context, &vms).await;
     super::reach::list_going(context, &vms).await;
+    if args.now && !vms.is_empty() {
+        context.hint("removed disks, and the copies that moves have left, are erased too");
+    }
     for vm in &vms {
         user_disks::before_delete(context, vm, args.disks).await;
     }

@@ -108,7 +108,10 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
             if forwards.is_empty() && context.terminal.out {
                 context.hint("There are no forwards yet. To open a port: waifuctl net forward add VM 8080:80");
             }
-            context.out.list(&select.keep(forwards)?)
+            let forwards = select.keep(forwards)?;
+            context.out.list(&forwards)?;
+            forwards.iter().flat_map(|forward| &forward.warnings).for_each(|warning| context.hint(warning));
+            Ok(())
         }
         Command::Delete(which) => delete(context, which).await,
     }
@@ -116,12 +119,8 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
 
 /// Asks before a forward takes the place of one that admits fewer networks.
 async fn agree_to_widen(context: &Context, requests: &[ForwardCreate]) -> Result<(), Failure> {
-    for old in context.value(context.client.forwards(None).await?).iter().filter(|old| !old.from.is_empty()) {
-        let is_new = |network: &Ipv4Net| !old.from.iter().any(|known| known.contains(network));
-        if requests
-            .iter()
-            .any(|new| new.opening() == old.opening && (new.from.is_empty() || new.from.iter().any(is_new)))
-        {
+    for old in context.value(context.client.forwards(None).await?) {
+        if requests.iter().any(|new| new.opening() == old.opening && crate::views::forward::is_wider(new, &old.from)) {
             let from = Vec::from_iter(old.from.iter().map(ToString::to_string)).join(", ");
             confirm::agree(context, &format!("The forward {} admits only {from}. Admit more?", old.opening)).await?;
         }

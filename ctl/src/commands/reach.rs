@@ -26,9 +26,11 @@ pub(super) async fn explain(context: &Context, vm: &Vm) {
     }
     let when = if vm.status.state == VmState::Running && vm.status.silent.is_none() { "" } else { "when it runs, " };
     let forwards = forwards(context, vm).await;
-    for place in forwards.iter().flat_map(|forward| places(forward).take(PLACES_MAX)) {
+    let open = forwards.iter().filter(|forward| forward.warnings.is_empty());
+    for place in open.flat_map(|forward| places(forward).take(PLACES_MAX)) {
         context.hint(&format!("{when}{} is reachable at {place}", vm.name));
     }
+    forwards.iter().flat_map(|forward| &forward.warnings).for_each(|warning| context.hint(warning));
     if forwards.is_empty() && vm.hardware.bridges.is_empty() && context.terminal.err {
         let is_routed = matches!(context.client.endpoint(), Endpoint::Unix(_)) || route::has_route_to(vm.ip);
         let who = match is_routed {

@@ -1,6 +1,8 @@
 //! Forwards as table rows, and the places at which they are open.
 
 use crate::output::{Cell, Column, Row, Style, Tone};
+use ipnet::Ipv4Net;
+use std::collections::BTreeSet;
 use waifud_api::forward::{Forward, ForwardAddress, ForwardCreate};
 use waifud_model::{firewall::spelled, forward::Protocol};
 
@@ -57,6 +59,12 @@ pub(crate) fn requested_target(request: &ForwardCreate) -> String {
         (_, Some(labels)) => spelled(labels),
         _ => "the cluster".to_owned(),
     }
+}
+
+/// Whether a forward admits a client that the networks of its predecessor have kept out.
+pub(crate) fn is_wider(new: &ForwardCreate, old: &BTreeSet<Ipv4Net>) -> bool {
+    let is_new = |network: &Ipv4Net| !old.iter().any(|known| known.contains(network));
+    !old.is_empty() && (new.from.is_empty() || new.from.iter().any(is_new))
 }
 
 /// What follows the target in the `net forward add` that makes it.

@@ -194,13 +194,15 @@ impl Kept {
 
     fn add_forward(&mut self, mut forward: Value, trial: bool) -> Reply {
         let request: ForwardCreate = serde_json::from_value(forward.clone()).unwrap();
-        let mut taken = self.forwards.iter().filter_map(|other| other["ports"].as_str()?.parse().ok());
+        let is_other = |other: &&Value| other["opening"] != request.opening();
+        let mut taken = self.forwards.iter().filter(is_other).filter_map(|other| other["ports"].as_str()?.parse().ok());
         if request.ports.is_some_and(|own| taken.any(|other| own.overlaps(other))) {
             return refuse(ProblemCode::InUse);
         }
         let id = format!("{:016}", request.ports.map_or(0, |ports| ports.outer.last));
         merge(&mut forward, &json!({ "id": id, "opening": request.opening(), "addresses": [], "vms": [] }));
         if !trial {
+            self.forwards.retain(|other| other["opening"] != forward["opening"]);
             self.forwards.push(forward.clone());
         }
         ok(forward)

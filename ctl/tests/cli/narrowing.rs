@@ -228,3 +228,14 @@ async fn card_in_the_lan_beside_a_new_rule_needs_a_yes() {
     let unrelated = files(&[bridged, "{kind: rule, to: {app: web}, ports: 80}"]).apply(&fake, &["--no-wait"]).await;
     assert_eq!(unrelated.code, 0, "{}", unrelated.err);
 }
+
+#[tokio::test]
+async fn wider_forward_needs_a_yes() {
+    let from = |networks: &str| files(&[&format!("{{kind: forward, vm: db, ports: 22{networks}}}")]);
+    let (_, fake) = with(&[DB, "{kind: forward, vm: db, ports: 22, from: 10.1.0.0/16}"]).await;
+    for wider in ["", ", from: 10.0.0.0/8"] {
+        let asked = from(wider).apply(&fake, &[]).await;
+        assert!(asked.code == 2 && asked.err.contains("forward 22/tcp to more than 10.1.0.0/16"), "{}", asked.err);
+    }
+    assert_eq!(from(", from: 10.1.0.0/24").apply(&fake, &[]).await.code, 0);
+}

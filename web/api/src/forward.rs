@@ -106,7 +106,7 @@ pub struct Forward {
     pub addresses: Vec<ForwardAddress>,
     /// The VMs that it reaches, by name. A token with a scope sees only those in its scope.
     pub vms: Vec<ForwardVm>,
-    /// What to know about a new forward. Lists have none.
+    /// What to know about a new forward. Lists have only one: that the firewall closes its port.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -45,7 +45,7 @@ pub(crate) async fn add(
         Some(earlier) => (Done { index: earlier.index, replayed: true, value: () }, Vec::new()),
         None => {
             let mut warnings = check(app, caller, &forward, replace, None).await?;
-            closed_forwards::refuse(app, &forward, None).await?;
+            closed_forwards::refuse(app, &caller.scope, &forward, None).await?;
             warnings.extend(replaced_by(app, &forward).await?);
             let command = ForwardCommand::Add { forward: forward.clone(), replace };
             (if dry_run { Done::unchanged(&app.consensus, ()) } else { commit(app, author, command).await? }, warnings)
@@ -94,7 +94,7 @@ pub(super) async fn check_for_new(app: &App, caller: &Caller, create: &CreateVm)
         let vm = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
         let forward = Forward::to_vm(vm.id, *ports);
         warnings.extend(check(app, caller, &forward, false, Some(vm.clone())).await?);
-        closed_forwards::refuse(app, &forward, Some(vm)).await?;
+        closed_forwards::refuse(app, &caller.scope, &forward, Some(vm)).await?;
     }
     Ok(warnings)
 }

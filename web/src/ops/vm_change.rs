@@ -231,6 +231,7 @@ pub(crate) async fn losses(app: &App, scope: &Scope, name: VmRef, update: &VmUpd
     let Ok(labels) = update.labels.applied(&vm.spec.labels) else { return Ok(Vec::new()) };
     let lost = lost_protection::all(app, &vm, &labels, lost_protection::is_in_lan(update)).await?;
     let mut found = Vec::from_iter(lost.into_iter().map(|loss| loss.text));
+    found.extend(super::closed_forwards::after_labels(app, &vm, &labels).await?);
     if update.disks.values().any(Option::is_none)
         && let Some(pool) = pool_without_room(app, &vm).await?
     {

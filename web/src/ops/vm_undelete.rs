@@ -29,6 +29,7 @@ use waifud_control::{
 };
 use waifud_model::{
     command::Command,
+    firewall::Service,
     forward::Forward,
     level,
     name::VmName,
@@ -110,7 +111,13 @@ pub(crate) async fn run(
             let moved = (done.value.ip != old_address)
                 .then(|| format!("it has a new address, because {old_address} is no longer free"));
             let present = app.consensus.read(|view| view.forwards()).await?;
-            forwards.retain(|forward| !present.contains(forward));
+            let back = Vec::from_iter(forwards.extract_if(.., |forward| present.contains(forward)));
+            let rules = app.consensus.read(|view| view.net_rules()).await?;
+            let is_open = |one: &&Forward| {
+                one.from.is_empty() && !Service::behind(one.ports).is_closed(&done.value.spec.labels, &rules)
+            };
+            let open = Vec::from_iter(back.iter().filter(is_open).map(Forward::opening)).join(", ");
+            let open = (!open.is_empty()).then(|| format!("these forwards admit everyone to it again: {open}"));
             let taken = forwards.iter().map(|lost| match why_lost(lost) {
                 Some(why) => format!("it is without the forward {lost}, because {why}"),
                 None => format!("it is without the forward {lost}, which is no longer free"),
@@ -121,6 +128,7 @@ pub(crate) async fn run(
                 .chain(super::vm_copy::passive_note(&done.value))
                 .chain(moved)
                 .chain(taken)
+                .chain(open)
                 .reduce(|first, second| format!("{first}; {second}"));
             Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, &author.scope, done).await?)))
         }

@@ -39,8 +39,8 @@ pub(super) async fn list(
             look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?.map_err(ControlError::Missing)?.0,
         );
     }
-    let forwards = app.consensus.read(Forwards::read).await?;
-    Ok(Json(view::forward::list(&forwards, &app.observed(), &caller.scope, of.as_ref())))
+    let (forwards, rules) = app.consensus.read(|view| Ok((Forwards::read(view)?, view.net_rules()?))).await?;
+    Ok(Json(view::forward::list(&forwards, &rules, &app.observed(), &caller.scope, of.as_ref())))
 }
 
 /// Add a forward. It is refused if a live host listens on its ports, or if another machine answers for its address.

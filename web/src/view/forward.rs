@@ -2,18 +2,32 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     net::Ipv4Addr,
 };
 use waifud_api::forward as wire;
+use waifud_common::shell::quote;
 use waifud_control::{
     forwards::{Forwarded, Forwards, Holder},
     ports::Observed,
 };
-use waifud_model::{forward::ForwardTarget, ids::NodeId, scope::Scope, vm::Vm};
+use waifud_model::{
+    firewall::{Rule, Service, spelled},
+    forward::ForwardTarget,
+    ids::NodeId,
+    scope::Scope,
+    vm::Vm,
+};
 
 /// The forwards that a scope may see: its own, those that reach one of its VMs, and the cluster's address. With `of`, only
 /// those of that VM.
-pub(crate) fn list(forwards: &Forwards, observed: &Observed, scope: &Scope, of: Option<&Vm>) -> Vec<wire::Forward> {
+pub(crate) fn list(
+    forwards: &Forwards,
+    rules: &[Rule],
+    observed: &Observed,
+    scope: &Scope,
+    of: Option<&Vm>,
+) -> Vec<wire::Forward> {
     let holders = forwards.holders(observed);
     let is_listed = |Forwarded { forward, vms, named, .. }: &&Forwarded| {
         let mut vms = vms.iter().chain(named);
@@ -24,7 +38,13 @@ pub(crate) fn list(forwards: &Forwards, observed: &Observed, scope: &Scope, of: 
             (None, _) => vms.any(|vm| scope.has(&vm.spec.labels)),
         }
     };
-    forwards.all.iter().filter(is_listed).map(|one| shown(forwards, one, &holders, observed, scope)).collect()
+    let with_warning = |one: &Forwarded| {
+        let mut own = one.clone();
+        own.vms.retain(|vm| scope.has(&vm.spec.labels) && of.is_none_or(|of| of.id == vm.id));
+        let warnings = Vec::from_iter(conflict(&own, rules).map(|conflict| conflict.to_string()));
+        wire::Forward { warnings, ..shown(forwards, one, &holders, observed, scope) }
+    };
+    forwards.all.iter().filter(is_listed).map(with_warning).collect()
 }
 
 pub(crate) fn shown(
@@ -62,5 +82,41 @@ pub(crate) fn shown(
             .map(|vm| wire::ForwardVm { id: vm.id, name: vm.name.clone(), ready: ready.contains(&vm.id) })
             .collect(),
         warnings: Vec::new(),
+    }
+}
+
+/// A forward that names no networks, and leads to a port which the firewall closes.
+pub(crate) struct Conflict {
+    pub(crate) seen: String,
+    /// The command that mends it.
+    pub(crate) command: String,
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; to name its clients: {}", self.seen, self.command)
+    }
+}
+
+pub(crate) fn conflict(forwarded: &Forwarded, rules: &[Rule]) -> Option<Conflict> {
+    let (closed, forward) = (closed_target(forwarded, rules)?, &forwarded.forward);
+    let opening = forward.opening();
+    let seen = match forwarded.passes_rules {
+        true => format!("the forward {opening} admits everyone to {closed}, which the firewall closes"),
+        false => format!("the firewall closes {closed}, so the forward {opening} admits only what a rule allows"),
+    };
+    let target = if let ForwardTarget::Labels(labels) = &forward.target { quote(&spelled(labels)) } else { closed };
+    let words = [Some(target), forward.ports.map(String::from), forward.at.map(|at| format!("--at {at}"))];
+    let words = Vec::from_iter(words.into_iter().flatten()).join(" ");
+    Some(Conflict { seen, command: format!("waifuctl net forward add {words} --from NETWORK --replace") })
+}
+
+/// The first closed VM of a forward without networks. Its labels stand for the VMs that do not exist yet.
+pub(crate) fn closed_target(Forwarded { forward, vms, .. }: &Forwarded, rules: &[Rule]) -> Option<String> {
+    let ports = Service::behind(forward.ports);
+    match &forward.target {
+        _ if !forward.from.is_empty() => None,
+        ForwardTarget::Labels(labels) if vms.is_empty() => ports.is_closed(labels, rules).then(|| spelled(labels)),
+        _ => vms.iter().find(|vm| ports.is_closed(&vm.spec.labels, rules)).map(|vm| vm.name.to_string()),
     }
 }

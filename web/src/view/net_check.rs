@@ -130,7 +130,7 @@ impl World {
                 End::Vm(_) => self.direct(from, &End::Vm(vm.clone().into()), knock)?,
                 _ if matches!(to, End::Address(at) if !self.is_held(*at)) => no("no live host can hold that address"),
                 _ if let Some(off) = self.is_off(vm) => no(off),
-                End::Node(node, _) if matches!(to, End::Node(own, _) if own.id == node.id) => yes(FROM_NODE),
+                End::Node(node, _) if self.is_at(node, to) => yes(FROM_NODE),
                 _ if let Some(client) = client.filter(|_| !self.settings.passes_rules(forward, self.level)) => {
                     self.by_rules((&End::Address(client), client), (&End::Vm(vm.clone().into()), vm.ip), knock)
                 }
@@ -143,9 +143,27 @@ impl World {
             vms.retain(|vm| self.is_off(vm).is_none());
         }
         // Any of these may get the connection.
-        let worst = vms.into_iter().filter_map(to_vm).min_by_key(|check| check.allowed);
-        let yours = if self.scope.is_whole() { "" } else { " of yours" };
-        worst.unwrap_or_else(|| no(format!("the forward {opening} leads to no VM{yours}")))
+        let (open, closed): (Vec<_>, Vec<_>) = vms.into_iter().filter_map(to_vm).partition(|check| check.allowed);
+        match (open.into_iter().next(), closed.into_iter().next()) {
+            (Some(_), Some(closed)) => {
+                provided(NetCheck { allowed: true, ..closed }, Some("the forward chooses another VM".to_owned()))
+            }
+            (Some(check), None) | (None, Some(check)) => check,
+            (None, None) if self.scope.is_whole() => no(format!("the forward {opening} leads to no VM")),
+            (None, None) => {
+                let condition = Some("a VM of others accepts it".to_owned());
+                provided(yes(format!("the forward {opening} leads to no VM of yours")), condition)
+            }
+        }
+    }
+
+    /// Whether that end is an address of this node.
+    fn is_at(&self, node: &Node, end: &End) -> bool {
+        match end {
+            End::Node(own, _) => own.id == node.id,
+            End::Address(floating) => self.observed.seen(node.id).is_some_and(|seen| seen.holds(*floating)),
+            End::Vm(_) => false,
+        }
     }
 
     /// None if neither end is a VM.

@@ -2,7 +2,7 @@
 
 use crate::{
     fixture::{Answer, Cluster, NOW, Node, json},
-    limits::web_vm,
+    limits::{bearer, web_vm},
 };
 use expect_test::expect;
 use http::Method;
@@ -96,7 +96,7 @@ async fn forward_to_a_closed_port_needs_networks() {
     let new = web_vm("new", value!({ "labels": { "app": "db" }, "forwards": ["2201:22"] }));
     said += &outcome(&node.post("/api/v1/vms", &new).await);
     expect![[r#"
-        "the firewall closes db, so the forward 2200/tcp admits only what a rule allows; add it again with waifuctl net forward add … --from NETWORK --replace"
+        "the firewall closes db, so the forward 2200/tcp admits only what a rule allows; to name its clients: waifuctl net forward add db 2200:22/tcp --from NETWORK --replace"
         from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
         from: the firewall closes db, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
         from: the firewall closes app=db,env=later, but this forward would admit everyone; name the networks that may connect, or add a rule that allows 5432/tcp from anywhere
@@ -141,6 +141,37 @@ async fn rules_close_older_forwards_except_those_open_at_the_upgrade() {
     assert!(node.post(&format!("{FORWARDS}?replace=true"), limited).await.status.is_success());
     assert_eq!(admitted().await, [false, false, true]);
     assert!(node.app.consensus.read(|view| view.settings()).await.unwrap().open_forwards.is_empty());
+}
+
+#[tokio::test]
+async fn label_names_the_forward_that_it_closes() {
+    let cluster = with_db(value!({ "forwards": ["2200:22"] })).await;
+    let node = &cluster.nodes[0];
+    node.post(RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80"}]}"#).await;
+    let labelled = patch(node, "", value!({ "labels": { "app": "db" } })).await;
+    let warning = labelled.header(waifud_api::headers::WARNING);
+    expect!["the firewall closes db, so the forward 2200/tcp admits only what a rule allows; to name its clients: waifuctl net forward add db 2200:22/tcp --from NETWORK --replace"].assert_eq(warning);
+    assert_eq!(node.get(FORWARDS).await.json()[0]["warnings"][0], warning);
+}
+
+#[tokio::test]
+async fn team_forwards_nothing_past_the_rules_of_others() {
+    let cluster = with_db(value!({ "labels": { "app": "db", "team": "web" } })).await;
+    let node = &cluster.nodes[0];
+    let team = bearer(node, r#"{"role":"operator","scope":{"team":"web"},"forwards":["8000-8009"]}"#).await;
+    let forward = async |port: u16, from: &str| {
+        let body = value!({ "vm": "db", "ports": format!("{port}:80"), "from": [from] }).to_string();
+        outcome(&team.post(FORWARDS, &body).await)
+    };
+    node.post(RULES, r#"{"add":[{"to":{"team":"web"},"ports":"22"}]}"#).await;
+    let mut said = forward(8000, "0.0.0.0/0").await;
+    node.post(RULES, r#"{"add":[{"to":{"app":"db"},"ports":"80","from_network":"10.1.0.0/16"}]}"#).await;
+    said += &(forward(8001, "0.0.0.0/0").await + &forward(8002, "10.1.2.0/24").await);
+    expect![[r#"
+        accepted
+        from: rules outside the token's scope keep 0.0.0.0/0 from 80/tcp of db
+        accepted
+    "#]].assert_eq(&said);
 }
 
 #[tokio::test]

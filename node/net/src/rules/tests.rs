@@ -290,6 +290,9 @@ fn connection_ends_with_its_rule_unless_its_direction_is_unknown() {
     assert!((0..3).all(|_| arrives(&allowed, &its_end, 20)));
     enforce(&closed);
     assert!(!arrives(&from_before, &end, 1) && !arrives(&allowed, &its_end, 1));
+    // Otherwise it would go on after a move.
+    allowed.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    assert_eq!((&allowed).read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
 
     // As after a move, the hosts know nothing of it, and the server sends first.
     enforce(&open);

@@ -47,8 +47,8 @@ pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u
     let NetworkLayout { bridge, cluster, .. } = layout;
     let (gateway, hostmask, aliases, names) =
         (layout.gateway(), layout.subnet.hostmask(), alias(*cluster), layout.names.port());
-    // All chains come before those of our firewall. A refusal of TCP is a reset, because ICMP often does not arrive. A packet that
-    // opens nothing is only dropped: its connection goes on when the other end sends.
+    // All chains come before those of our firewall. A refusal of TCP is a reset, because ICMP often does not arrive. A packet of
+    // a connection whose direction is unknown is only dropped: that goes on when the other end sends.
     format!(
         r#"{delete}table ip {TABLE} {{
 {sets}{parts}	set passed {{
@@ -75,7 +75,8 @@ pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u
 {barriers}		ct state established add @passed {{ {CONNECTION} }}
 	}}
 	chain refuse {{
-		{CONTINUES} drop
+		{CONTINUES} ct state new,invalid,untracked drop
+		{CONTINUES} ct mark & {PICKED_UP} != 0 drop
 		ip protocol tcp reject with tcp reset
 		reject with icmp admin-prohibited
 	}}
