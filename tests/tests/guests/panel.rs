@@ -65,6 +65,8 @@ async fn panel_manages_a_guest_and_outlives_its_node() -> Result<()> {
     ensure!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
     let by_address = |index| format!("https://{}:7443", cluster.host(index).address());
     let origins = [by_name, by_address(2), by_address(3)];
+    // The script shares this directory.
+    cluster.host(3).exec("mount", ["--rbind", "-o", "nosuid,nodev", "/var/cache", "/var/cache"])?;
 
     let mut node = cluster.host(4).command("node");
     node.env("PANEL_NODES", origins.join(" "))

@@ -45,7 +45,7 @@ pub fn obstacle(path: &str) -> Option<String> {
 pub fn trusting_mount(path: &str) -> Option<String> {
     let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
     let mounts = String::from_utf8_lossy(&mounts);
-    let points = mounts.lines().filter_map(|line| Some(line.split(' ').nth(1)?.replace("\040", " ")));
+    let points = mounts.lines().filter_map(|line| Some(line.split(' ').nth(1)?.replace(r"\040", " ")));
     let trusts = |point: &String| {
         statvfs(point.as_str()).is_ok_and(|system| !system.flags().contains(FsFlags::ST_NOSUID | FsFlags::ST_NODEV))
     };
