@@ -23,7 +23,7 @@ options:
     type: bool
     default: false
   confirm_losses:
-    description: Allow labels with which a VM loses its last firewall rule, an isolation or its last backup schedule.
+    description: Allow changes that open a VM or a forward to more clients, or that take a VM's last backup schedule.
     type: bool
     default: false
   state:
