@@ -87,9 +87,9 @@ pub(crate) enum Command {
     Release(release::Args),
     /// Show what running guests use: CPU, memory, disks, network
     Top(top::Args),
-    /// Create and update VMs, templates and node labels from files
+    /// Create and update VMs, templates, node labels, forwards and rules from files
     Apply(apply::Args),
-    /// Print VMs, templates and node labels as files for apply
+    /// Print VMs, templates, node labels, forwards and rules as files for apply
     Export(export::Args),
     /// Print the VMs as an inventory for Ansible
     Inventory(inventory::Args),
@@ -181,7 +181,7 @@ pub(crate) enum Command {
     /// Control who reaches VMs: firewall, forwards, floating addresses, WireGuard peers, subnets
     #[command(subcommand)]
     Net(net::Command),
-    /// Show the cluster's status, back it up, and manage join tokens
+    /// Manage the cluster: status, reboot, shutdown, backup, single sign-on, join tokens
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Manage API tokens

@@ -71,6 +71,9 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<_> = args.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let args = grammar::with_snapshot_apart(args, Cli::tree);
     let mut command = help::command(Cli::tree());
+    if !words.iter().any(|word| word == "--help") {
+        command = help::brief(command);
+    }
     let terminal = output::Terminal::detect();
     let for_vm = |vm: &_| Cli::from_arg_matches(&grammar::for_vm(Cli::tree(), vm).try_get_matches_from(&args)?);
     let ran = command.try_get_matches_from_mut(&args).and_then(|matches| {

@@ -17,7 +17,7 @@ use crate::{
     options::Global,
     output::{Select, now},
     progress::Phase,
-    views::doctor::{DoctorRow, folded, page},
+    views::doctor::{DoctorRow, brief_page, folded, page},
 };
 use futures::{StreamExt as _, future::join_all, stream};
 use std::collections::BTreeSet;
@@ -39,6 +39,7 @@ const ASKED_AT_ONCE: usize = 10;
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl doctor
+  waifuctl doctor -o wide
   waifuctl doctor --node n2
   waifuctl doctor --acknowledge kvm
   waifuctl doctor verdict=wrong -o json")]
@@ -73,7 +74,12 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
         rows.iter().filter(|row| row.verdict == verdict && !row.acknowledged && row.stands_alone(rows)).count()
     };
     let short = folded(&rows).filter(|_| rows.len() == all.len());
-    context.out.page_or_rows(&rows, |style| page(short.as_ref().unwrap_or(&rows), style))?;
+    // Without -o, only a terminal gets a page.
+    context.out.page_or_rows(&rows, |style| match &short {
+        Some(short) => page(short, style),
+        None if global.output.is_none() && args.select.is_empty() => brief_page(&rows, style),
+        None => page(&rows, style),
+    })?;
     if !context.terminal.out && !context.out.has_format() {
         for row in rows.iter().filter(|row| !row.acknowledged && row.stands_alone(&rows)) {
             row.remedy.iter().for_each(|remedy| context.hint(&format!("{} {}: try: {remedy}", row.subject, row.check)));

@@ -106,8 +106,13 @@ clock on a terminal, otherwise one line for each completed phase. With --quiet t
   --timeout 10m   how long to wait [default: 5m; to change it: waifuctl config set timeout 10m]
   Ctrl-C          stops waiting, but not the operation; prints how to follow it. Exit code 6
 
-Snapshots, copies, backups, restores, imports and downloads are tasks, and --no-wait does not apply to them. After Ctrl-C,
-find them with waifuctl task list --all.
+Snapshots, copies, backups, restores, imports and downloads are tasks. After Ctrl-C, find them with
+waifuctl task list --all. With --no-wait, their commands differ:
+
+  backup create, snapshot restore, import libvirt   return once the work has begun
+  copy, backup restore, import FILE                 wait until the disks are copied, but not for the VM to start
+  snapshot create and delete, backup verify         wait until the end
+  template add and refresh                          wait until the end
 
 If the wait times out, the exit code is 6. This is not a failure: the operation continues. If the VM's node is silent,
 waifuctl says so and keeps waiting until the timeout: the node completes the operation when it is back. For scripts:

@@ -27,6 +27,10 @@ enum Term {
 }
 
 impl Select {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.filter.is_empty()
+    }
+
     /// The rows that match. A key that is not a column is an error.
     pub(crate) fn keep<R: Row>(&self, rows: Vec<R>) -> Result<Vec<R>, Failure> {
         let terms: Vec<_> = self.filter.iter().map(|word| term::<R>(word)).collect::<Result<_, _>>()?;

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt::Write as _};
 use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_model::name::NodeName;
 
-/// The page has every finding for at most so many nodes.
+/// The page has every problem for at most so many nodes.
 const NODES_IN_FULL: usize = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -109,6 +109,18 @@ pub(crate) fn folded(rows: &[DoctorRow]) -> Option<Vec<DoctorRow>> {
         format!("{} checks found nothing new; to see those of one node: waifuctl doctor --node NAME", fine.len());
     short.push(DoctorRow::of(&format!("{} nodes", nodes.len()), Finding::well(Check::Other, seen).about("others")));
     Some(short)
+}
+
+/// The page with one line for all that is well. A check that could not be done stays, because it may hide a problem.
+pub(crate) fn brief_page(rows: &[DoctorRow], style: &Style) -> String {
+    let others: Vec<_> = rows.iter().filter(|row| row.verdict != Verdict::Well).cloned().collect();
+    let page = page(&others, style);
+    let sign = Tone::Good.paint("✓", style.colour);
+    match rows.len() - others.len() {
+        0 => page,
+        1 => format!("{page}{sign} 1 check found nothing wrong; waifuctl doctor -o wide lists it\n"),
+        well => format!("{page}{sign} {well} checks found nothing wrong; waifuctl doctor -o wide lists them\n"),
+    }
 }
 
 /// All findings, grouped by subject; problems with their meaning and remedy.

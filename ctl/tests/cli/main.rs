@@ -5,9 +5,11 @@
 mod apply;
 mod cluster;
 mod contexts;
+mod doctor;
 mod edit;
 mod fake;
 mod firewall;
+mod help;
 mod live;
 mod narrowing;
 mod net;
