@@ -143,7 +143,7 @@ fn release_suite_is_recorded_with_its_commit() -> Result<()> {
 fn tested_systems_name_only_suites_that_have_passed() -> Result<()> {
     let read = |file| fs::read_to_string(format!("{ROOT}/{file}"));
     let passed = read("tests/lab/passed.txt")?;
-    let manual = read("node/docs/install.md")?;
+    let manual = read("node/docs/contributing.md")?;
     let table = manual.split_once("## Tested systems\n\n").context("no such section")?.1;
     let rows: Vec<_> = table.lines().take_while(|line| line.starts_with('|')).skip(2).collect();
     assert!(!rows.is_empty());

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # this-machine.sh DIRECTORY: runs the stock checks on this machine, with the packages waifud and waifuctl of that directory, and
-# prints a line for "Tested systems" in node/docs/install.md. It needs root, amd64, AppArmor, binutils, and what waifud depends on.
+# prints a line for "Tested systems" in node/docs/contributing.md. It needs root, amd64, AppArmor, binutils, and what waifud depends on.
 #
 # It refuses a machine that has VMs, a cluster or any other part of waifud. It installs the two packages, and keeps the state, the
 # pools and the backups in the new directory /srv/waifud-check. It removes all that again, also after a failure or Ctrl-C.

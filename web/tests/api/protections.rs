@@ -171,7 +171,8 @@ async fn team_forwards_nothing_past_the_rules_of_others() {
         accepted
         from: rules outside the token's scope keep 0.0.0.0/0 from 80/tcp of db
         accepted
-    "#]].assert_eq(&said);
+    "#]]
+    .assert_eq(&said);
 }
 
 #[tokio::test]
