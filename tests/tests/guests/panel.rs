@@ -66,7 +66,7 @@ async fn panel_manages_a_guest_and_outlives_its_node() -> Result<()> {
     let by_address = |index| format!("https://{}:7443", cluster.host(index).address());
     let origins = [by_name, by_address(2), by_address(3)];
     // The script shares this directory.
-    cluster.host(3).exec("mount", ["--rbind", "-o", "nosuid,nodev", "/var/cache", "/var/cache"])?;
+    cluster.host(3).exec("mount", ["-t", "tmpfs", "-o", "nosuid,nodev", "none", "/media"])?;
 
     let mut node = cluster.host(4).command("node");
     node.env("PANEL_NODES", origins.join(" "))

@@ -55,9 +55,12 @@ pub fn trusting_mount(path: &str) -> Option<String> {
 /// What follows from that.
 pub const DANGER: &str = "a guest could leave a program in that directory that makes a user of the node root";
 
+/// The daemon's sandbox gets later mounts, but not the options that `mount` sets in a second step.
 pub fn remedy(path: &str) -> String {
     let path = waifud_common::shell::quote(path);
-    format!("on the node, run mount --rbind -o nosuid,nodev {path} {path}, and add that mount to /etc/fstab")
+    format!(
+        "on the node, run mount --rbind -o nosuid,nodev {path} {path}, add that mount to /etc/fstab, and restart waifud"
+    )
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ export const clusterSteps = {
     await button(row(page, "kvm"), "Acknowledge").click();
     await sees(row(page, "kvm"), "Acknowledged");
     await button(page, "Name a device…").click();
-    await submit(page, "Name the device", { Name: "cache", "Path of the directory": "/var/cache" });
+    await submit(page, "Name the device", { Name: "cache", "Path of the directory": "/media" });
     await closed(page);
     await sees(row(page, "cache"), "Directory");
     await inspect(page);
