@@ -35,13 +35,31 @@ impl User {
         Ok(())
     }
 
-    fn any_backup(&mut self) -> Option<String> {
+    pub(super) fn any_backup(&mut self) -> Option<String> {
         self.rng.pick(&Vec::from_iter(self.ledger.backups.keys())).copied().cloned()
     }
 
     pub(super) fn restore_any_backup(&mut self) -> Result<()> {
         let query = if self.rng.permille(650) { "over=true".to_owned() } else { format!("to={}", self.any_name()?) };
-        self.any_backup().map(|backup| self.restore_backup(&backup, &query)).transpose().map(drop)
+        let Some(backup) = self.any_backup() else { return Ok(()) };
+        match self.restore_backup(&backup, &query)? {
+            Some(id) if self.rng.permille(400) => self.undo_restore(id),
+            _ => Ok(()),
+        }
+    }
+
+    /// Each of the two VMs keeps its disks. The one that comes back gets its name and its scheduled backups again.
+    pub(super) fn undo_restore(&mut self, id: VmId) -> Result<()> {
+        let Some(answer) = self.command(&format!("POST vms/{id}/undo-restore"), &Null, Repeat)? else { return Ok(()) };
+        let Restored { vm: back, replaced, .. } = serde_json::from_value(answer)?;
+        let aside = self.vm(id)?;
+        ensure!(back.name == aside.shown.name, "the undo has brought back {}, not {}", back.name, aside.shown.name);
+        aside.shown.name = replaced.context("the undo names no VM that it has set aside")?;
+        let backups = std::mem::take(&mut aside.scheduled[1]);
+        let promised = self.vm(back.id)?;
+        (promised.shown.name, promised.scheduled[1]) = (back.name, backups);
+        self.settle(id)?;
+        self.settle(back.id)
     }
 
     /// Returns the new VM.

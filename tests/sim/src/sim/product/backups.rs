@@ -1,7 +1,8 @@
-//! A short run in which one VM with a schedule is changed, disturbed and backed up again and again.
+//! A short run in which one VM with a schedule is changed, disturbed and backed up again and again. At last, a restore over it
+//! is undone.
 
 use super::{cluster::Cluster, faults::Fault, replicas::VERBS, user::User};
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value::Null, json};
 use std::time::Duration;
 use waifud_model::ids::VmId;
@@ -46,7 +47,18 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
         user.cluster.network.target.skipped() > before || !has_data,
         "a backup of the unchanged VM {id} has read everything"
     );
-    Ok(())
+    restore_and_undo(user, id)
+}
+
+fn restore_and_undo(user: &mut User, id: VmId) -> Result<()> {
+    let backup = user.any_backup().context("the ledger has no backup")?;
+    let Some(restored) = user.restore_backup(&backup, "over=true")? else { return Ok(()) };
+    user.let_guests_write()?;
+    if user.rng.permille(500) {
+        user.arm(user.ledger.vms[&id].host);
+    }
+    user.undo_restore(restored)?;
+    user.repair()
 }
 
 /// How the tasks of this kind have ended on a host; none for those that run.
