@@ -15,6 +15,8 @@
 //! empty, because then it has nothing to lose. Such a node gets a snapshot first, because a new history begins with
 //! one. From the old log it would learn of voters that are gone, perhaps including itself. A node that gave up its
 //! copy [names the history](follow) that it waits for; otherwise the first leader that calls would win.
+//!
+//! A takeover also migrates a state of waifud 0.1 to 0.3, because only this node's result counts.
 
 use crate::{
     config::Storage,
@@ -22,15 +24,17 @@ use crate::{
     handle::{ReadError, StartError},
     log::LogStore,
     raft::{
-        applied::{Applied, AppliedState},
+        applied::{self, Applied, AppliedState},
+        state_file,
         types::{Entry, LeaderId, LogId, Logged, Membership, Outcome, Vote},
     },
     snapshot::Snapshots,
-    state::View,
+    state::{self, View},
 };
 use openraft::{
     EntryPayload, LogIdOptionExt as _, RaftLogReader as _, storage::RaftLogStorage as _, vote::RaftLeaderId as _,
 };
+use rusqlite::Connection;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
@@ -89,8 +93,13 @@ pub(crate) fn followed(dir: &Path) -> io::Result<Option<u64>> {
 #[derive(Debug, Clone)]
 pub struct StateCopy {
     pub applied: Applied,
+    /// The index of its last entry.
     pub last: u64,
-    /// Its history: the [`epoch`] of its last entry.
+    /// The term of that entry.
+    pub term: u64,
+    /// The feature level of its files, if a takeover must migrate them. The other fields show the result.
+    pub migrated_from: Option<u32>,
+    /// Its history: the [`epoch`] of its term.
     pub history: u64,
     pub vms: BTreeMap<VmId, VmName>,
     pub tokens: Vec<ApiToken>,
@@ -133,11 +142,22 @@ impl Files {
         Ok(Self { dir: dir.to_owned(), _lock: DirLock::take(dir).map_err(StartError::Locked)? })
     }
 
+    /// Whether the state is of waifud 0.1 to 0.3, so that the node cannot start before a takeover.
+    pub fn is_older(&self) -> Result<bool, StartError> {
+        let db = state_file::open(&self.dir.join("state.db"))?;
+        Ok(state::older_level(&db).map_err(storage)?.is_some())
+    }
+
+    /// Leaves an older state as it is.
     pub async fn inspect(&self) -> Result<StateCopy, StartError> {
-        let open = OpenFiles::new(&self.dir)?;
-        let copy = open.copy().await;
-        open.close().await;
-        copy
+        let mut log = LogStore::open(&self.dir, Storage::Threads, Halted::default())?;
+        let logged = log.get_log_state().await;
+        log.close().await;
+        let mut db = state_file::open(&self.dir.join("state.db"))?;
+        state_file::check(&db)?;
+        let never_committed = db.transaction().map_err(storage)?;
+        let migrated_from = state::migrate(&never_committed).map_err(storage)?;
+        read_copy(&never_committed, logged.map_err(storage)?.last_log_id, migrated_from).map_err(storage)
     }
 
     /// Starts a new history with everything in the log, and `me` as the only voter. The commands in `first` come
@@ -151,11 +171,44 @@ impl Files {
         at: Timestamp,
         first: Vec<(Actor, Command)>,
     ) -> Result<u64, TakeOverError> {
+        self.migrate()?;
         let open = OpenFiles::new(&self.dir)?;
         let begun = open.take_over(&self.dir, me, random, at, first).await;
         open.close().await;
         begun
     }
+
+    fn migrate(&self) -> Result<(), StartError> {
+        let mut db = state_file::open(&self.dir.join("state.db"))?;
+        let tx = db.transaction().map_err(storage)?;
+        state::migrate(&tx).map_err(storage)?;
+        tx.commit().map_err(storage)
+    }
+}
+
+/// `logged` is the last entry of the log.
+fn read_copy(db: &Connection, logged: Option<LogId>, migrated_from: Option<u32>) -> Result<StateCopy, ReadError> {
+    let progress = applied::progress(db)?;
+    let last = logged.max(progress.last);
+    let term = last.map_or(0, |id| id.committed_leader_id().term);
+    let view = View::new(db);
+    Ok(StateCopy {
+        applied: applied::applied(db, &progress)?,
+        last: last.map_or(0, |id| id.index()),
+        term,
+        migrated_from,
+        history: epoch(term),
+        vms: view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect(),
+        tokens: view.api_tokens()?,
+        join_tokens: view.join_tokens()?,
+        laptops: view.net_peers()?,
+        forwards: view.forwards()?,
+        net_rules: view.net_rules()?,
+        sso: view.sso()?,
+        voters: progress.membership.membership().voter_ids().collect(),
+        nodes: view.nodes()?,
+        cluster: view.cluster()?,
+    })
 }
 
 struct OpenFiles {
@@ -174,32 +227,6 @@ impl OpenFiles {
     async fn close(self) {
         self.log.close().await;
         self.state.close().await;
-    }
-
-    async fn copy(&self) -> Result<StateCopy, StartError> {
-        let last = self.log.clone().get_log_state().await.map_err(storage)?.last_log_id;
-        let progress = self.state.progress();
-        let (last, applied) = (last.max(progress.last), *self.state.watch().borrow());
-        let voters = progress.membership.membership().voter_ids().collect();
-        let read = move |db: &mut rusqlite::Connection| {
-            let view = View::new(db);
-            Ok::<_, ReadError>(StateCopy {
-                applied,
-                last: last.map_or(0, |id| id.index()),
-                history: last.map_or(0, |id| epoch(id.committed_leader_id().term)),
-                vms: view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect(),
-                tokens: view.api_tokens()?,
-                join_tokens: view.join_tokens()?,
-                laptops: view.net_peers()?,
-                forwards: view.forwards()?,
-                net_rules: view.net_rules()?,
-                sso: view.sso()?,
-                voters,
-                nodes: view.nodes()?,
-                cluster: view.cluster()?,
-            })
-        };
-        self.state.read(read).await.map_err(storage)
     }
 
     async fn take_over(

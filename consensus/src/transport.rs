@@ -35,7 +35,7 @@ pub enum RpcKind {
     Propose = 5,
     /// A reader asks the leader which index to wait for.
     ReadIndex = 6,
-    /// Asks the leader to move the vote of a node that will be removed. Earlier versions reset the stream.
+    /// Asks the leader to move the vote of a node that will be removed.
     RemoveVote = 7,
 }
 

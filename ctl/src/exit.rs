@@ -5,7 +5,7 @@ use std::{fmt::Write as _, io, path::PathBuf};
 use waifud_api::{
     client::{ClientError, Refusal, SetupError, UNTRUSTED},
     exit::Exit,
-    problem::{FieldError, Problem, ProblemCode},
+    problem::{FieldError, Problem},
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -65,23 +65,6 @@ impl Failure {
             Self::Kept { cause, .. } => cause.exit(),
             Self::Closed => Exit::Closed,
         }
-    }
-
-    /// Explains the answer of a node that is older than a feature.
-    pub(crate) fn of_new(self, feature: &str) -> Self {
-        if self.problem().is_none_or(|problem| problem.code != ProblemCode::NoSuchEndpoint) {
-            return self;
-        }
-        let hint = "upgrade waifud on all nodes, then: waifuctl cluster upgrade";
-        Self::ended(Exit::Failed, format!("the node that answered is too old for {feature}"), hint)
-    }
-
-    pub(crate) fn of_firewall(self) -> Self {
-        self.of_new("the firewall")
-    }
-
-    pub(crate) fn of_sso(self) -> Self {
-        self.of_new("single sign-on")
     }
 
     /// The server's error, if the server refused the request.
@@ -192,6 +175,7 @@ fn render_refusals(text: &mut String, refusals: &[Refusal]) {
 mod tests {
     use super::*;
     use expect_test::expect;
+    use waifud_api::problem::ProblemCode;
     use waifud_model::name::NodeName;
 
     #[test]

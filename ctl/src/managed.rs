@@ -57,7 +57,6 @@ impl Error {
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        let failure = failure.of_new("this resource");
         let text = exit::render(&failure, false).trim_start_matches("error: ").trim_end().to_owned();
         Self { exit: failure.exit(), code: failure.problem().map(|problem| problem.code), text }
     }

@@ -26,7 +26,7 @@
 //! Each node gossips with three neighbours in a ring, and rarely while nothing happens. News, or a neighbour that does not
 //! answer, makes all nodes gossip faster until they can tell who is dead (`gossip/src/membership/pace.rs`). Other connections
 //! are opened on demand and closed after a minute without data, so **code must not assume that all pairs of nodes are
-//! connected**. Below feature level 3, gossip never slows down and connections stay, except on a node that has no state yet.
+//! connected**.
 //!
 //! In a large cluster, a node that lacks CPU gossips less often and gets its entries in larger batches, so that late answers do
 //! not add to the load that has caused them. For the same reason, **being late must not make a node contact all others**, or

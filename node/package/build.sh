@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # build.sh [--dev|--check] [--arch amd64|arm64] [--repository DIR [--key FILE] [--url URL]] [OUT]: builds the Debian packages
 # waifud, waifud-witness, waifuctl and terraform-provider-waifud, a static waifuctl, and an archive of the provider, into OUT
-# (default target/package). Prints the paths of the results.
+# (default target/package). Prints the paths of the results. Without Rust's musl target, it leaves out the last two.
 #
 #   --dev    packages the unoptimised programs that the tests run, to test the packages themselves; for another architecture,
 #            builds them first
@@ -64,7 +64,6 @@ has_std() { # TRIPLE
 # Lists all missing build dependencies of an architecture before the build begins.
 has_all() {
 	local gcc=${gnu[$arch]}-gcc missing=()
-	[ -n "$dev$check" ] || has_std "$musl" || missing+=("Rust's standard library for a static waifuctl: rustup target add $musl")
 	[ -n "$check" ] || command -v zip > /dev/null || missing+=("zip, for the provider's archive: apt-get install zip")
 	if [ "$arch" != "$own" ]; then
 		has_std "${triple[$arch]}" || missing+=("Rust's standard library for $arch: rustup target add ${triple[$arch]}")
@@ -154,17 +153,18 @@ witness() {
 	deb node waifud -witness
 }
 
-# The provider's package and archive, with the names by which OpenTofu knows its version and platform.
-opentofu() { # PROGRAM_FOR_THE_ARCHIVE
-	local version file archive
-	version=$(dpkg-deb --field "${debs[0]}" Version)
-	file=plugins/$address/$version/linux_$arch/${provider}_v$version
+# The provider's package, with the names by which OpenTofu knows its version and platform.
+opentofu() {
+	local file=plugins/$address/$version/linux_$arch/${provider}_v$version
 	mkdir -p "$laid/${file%/*}"
 	stripped "$programs/$provider" "$laid/$file"
 	deb ctl/provider "$file"
-	archive=$out/${provider}_${version}_linux_$arch.zip
-	stripped "$1" "$stage/${file##*/}"
-	rm -f "$archive" && zip --quiet --junk-paths ${dev:+-1} "$archive" "$stage/${file##*/}" "$root/LICENSE"
+}
+
+archive() { # PROVIDER
+	local file=$stage/${provider}_v$version archive=$out/${provider}_${version}_linux_$arch.zip
+	stripped "$1" "$file"
+	rm -f "$archive" && zip --quiet --junk-paths ${dev:+-1} "$archive" "$file" "$root/LICENSE"
 	echo "$archive"
 }
 
@@ -210,5 +210,14 @@ lay_out
 deb node waifud
 deb ctl waifuctl
 witness
-if [ -n "$dev" ]; then opentofu "$programs/$provider"; else static; opentofu "$target/$musl/release/$provider"; fi
+version=$(dpkg-deb --field "${debs[0]}" Version)
+opentofu
+if [ -n "$dev" ]; then
+	archive "$programs/$provider"
+elif has_std "$musl"; then
+	static
+	archive "$target/$musl/release/$provider"
+else
+	echo "package: the packages are written, but not the static waifuctl and the provider's archive. For those: rustup target add $musl" >&2
+fi
 [ -z "$repository" ] || "$here/repository.sh" "${signing[@]}" "$repository" "${debs[@]}"

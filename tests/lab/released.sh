@@ -1,16 +1,18 @@
 #!/usr/bin/env bash
-# released.sh COMMIT: prints a directory with waifud and waifuctl of a released commit. They are built once, which takes minutes.
+# released.sh: prints a directory with waifud and waifuctl of the last release, named after its commit. They are built once, which
+# takes minutes.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 . "$here/cache.sh"
-programs=$cache/released/$1
+commit=4fdd1a4
+programs=$cache/released/$commit
 
 mkdir -p "$cache/released"
 exec 9> "$cache/released/.lock" && flock 9
 if [ ! -d "$programs" ]; then
 	work=$(mktemp -d -p "$cache/released") && trap 'rm -rf "$work"' EXIT
-	git -C "$here/../.." archive "$1" | tar --extract --touch --directory "$work"
+	git -C "$here/../.." archive $commit | tar --extract --touch --directory "$work"
 	# Most of its dependencies are among those that today's programs were built with.
 	mkdir -p "$work/target/debug" "$work/programs"
 	(cd "$("$here/build.sh")" && cp --archive --reflink=auto --parents .fingerprint build deps/lib* "$work/target/debug")

@@ -5,6 +5,7 @@
 # PARTs are functions of stock/run. Without any, it runs all; CI begins with `short`. It fails on any denial by AppArmor and on any
 # finding of waifuctl doctor that it does not expect.
 #
+# stock.sh --real KIND [PART...]: the same with the optimised packages in target/package, which it builds unless they are up to date.
 # stock.sh bookworm+trixie|zfs+zfs: makes a cluster of two such machines instead, and moves a VM between them (stock/pair).
 # stock.sh bookworm+trixie ceph: the same with its disks on a Ceph that runs beside the machines (stock/on-ceph). Only as root.
 # stock.sh bookworm-devices|trixie-devices: gives a VM the devices and VLANs of a machine with an IOMMU (devices/run).
@@ -16,9 +17,10 @@
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
-# The last release whose merges fail under AppArmor.
-stuck=2d2a137
+root=$(realpath "$here/../..")
 
+real=''
+[ "${1:-}" != --real ] || { real=1 && shift; }
 [ $# != 0 ] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2 && exit 2; }
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 payload=$work/payload
@@ -41,12 +43,29 @@ echo "${*:2}" > "$payload/parts"
 
 "$here/stock/guest.sh" "$payload"
 
-# Without compression, because unpacking takes minutes on an emulated CPU.
-pack() { dpkg-deb --build -Znone "$work/$1" "$payload/$2.deb" > /dev/null; } # PACKAGE NAME
-"$here/../../node/package/build.sh" --dev "$work/debs" > /dev/null
+version_in() { sed -n 's/^version = "\(.*\)"$/\1/p'; } # < Cargo.toml
+version=$(version_in < "$root/Cargo.toml")
+
+# Packages of --dev may be in the same directory; they are compressed with gzip.
+is_up_to_date() { # DEB
+	[[ -f $1 && $(ar t "$1") = *data.tar.xz* ]] &&
+		[ -z "$(find "$root"/{Cargo.*,consensus,ctl,gossip,node,web} -name node_modules -prune -o -newer "$1" -print -quit)" ]
+}
+
+# Without compression, because unpacking unoptimised programs takes minutes on an emulated CPU.
+pack() { dpkg-deb --build -Znone "$work/$1" "$2/$1.deb" > /dev/null; } # PACKAGE DIRECTORY
+
+if [ -n "$real" ]; then
+	debs=${CARGO_TARGET_DIR:-$root/target}/package
+	is_up_to_date "$debs/waifuctl_${version}_amd64.deb" || "$root/node/package/build.sh" "$debs" > /dev/null
+else
+	debs=$work/debs
+	"$root/node/package/build.sh" --dev "$debs" > /dev/null
+fi
 for package in waifud waifuctl; do
-	dpkg-deb --raw-extract "$work/debs/${package}_"*.deb "$work/$package"
-	pack "$package" "$package"
+	deb=$debs/${package}_${version}_amd64.deb
+	dpkg-deb --raw-extract "$deb" "$work/$package"
+	if [ -n "$real" ]; then cp "$deb" "$payload/$package.deb"; else pack $package "$payload"; fi
 done
 
 # A QEMU without a machine is the switch between the two cables and Ceph.
@@ -79,10 +98,17 @@ if [[ $1 == *+* ]]; then
 	wait $! || { cat "$work/second.log" && failed=1; }
 	exit "${failed:-0}"
 fi
+# The packages of the last release are ours with its programs, units and configuration, which saves building them.
 if [[ ($# = 1 && $1 != *-devices) || " $* " == *" upgrade "* ]]; then
-	strip -o "$work/waifud/usr/bin/waifud" "$("$here/released.sh" $stuck)/waifud"
-	git -C "$here" show $stuck:node/package/waifud.service > "$(find "$work/waifud" -name waifud.service)"
-	sed -i 's/^Version: .*/Version: 0.2.0/' "$work/waifud/DEBIAN/control"
-	pack waifud released
+	programs=$("$here/released.sh")
+	released() { git -C "$root" show "${programs##*/}:$1"; } # FILE
+	find "$work/waifud" -name '*.service' | while read -r unit; do released "node/package/${unit##*/}" > "$unit"; done
+	released node/docs/waifud.example.toml | sed 's/^# \(socket_group = \)/\1/' > "$work/waifud/etc/waifud/waifud.toml"
+	mkdir "$payload/released"
+	for package in waifud waifuctl; do
+		strip -o "$work/$package/usr/bin/$package" "$programs/$package"
+		sed -i "s/^Version: .*/Version: $(released Cargo.toml | version_in)/" "$work/$package/DEBIAN/control"
+		pack $package "$payload/released"
+	done
 fi
 "$here/machine.sh" "$1" "$payload"

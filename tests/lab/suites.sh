@@ -112,9 +112,10 @@ pools() { tests/lab/pools.sh files; }
 # Its outside system is the last release, which reads our tables, messages and files.
 suite upgrade slow 30 'consensus/src/*/schema*' consensus/src/raft/{stored,types,wire}.rs gossip/src/{'*/wire.rs',peers/protocol.rs} \
 	'node/storage/src/*/wire.rs' $volumes/{dir/tree,shipment,snapshot}.rs node/vms/src/{backups/catalog,moves/link}.rs \
-	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases{,/shared_directory}}.rs \
+	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs \
+	consensus/src/{handle/older_entries,state/migrate}.rs node/src/cluster/{join_handler,migrate}.rs \
 	crate:{chitchat,openraft,postcard,rmp-serde,rustic_core}
-upgrade() { tests/lab/upgrade.sh 4fdd1a4; }
+upgrade() { tests/lab/upgrade.sh; }
 
 suite debian slow 25 node/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phone_home,seed}.rs} node/metadata/src/serve \
 	node/hypervisor/src/agent node/vms/src/jobs/freeze.rs tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
@@ -148,8 +149,8 @@ tofu() { tests/lab/contract.sh tofu; }
 suite packages slow 10 node/package ':!node/package/monitoring' {ctl,ctl/provider,node}/Cargo.toml consensus/model/src/side_files.rs 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
-suite older_upgrades release 40
-older_upgrades() { tests/lab/upgrade.sh 415722a 2d2a137 79fd8a8; }
+suite real_packages release 60
+real_packages() { tests/lab/stock.sh --real bookworm upgrade check; }
 
 suite stock_13 release 20
 stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }

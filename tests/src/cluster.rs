@@ -9,7 +9,7 @@ use std::{
     ffi::OsString,
     fs,
     os::unix::net::UnixStream,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Output, Stdio},
     time::Duration,
 };
@@ -37,8 +37,8 @@ pub struct Cluster {
     daemons: Vec<Option<Process>>,
     /// The daemons' environment, as `NAME=VALUE`.
     environment: Vec<OsString>,
-    /// The directory with the programs of a released version, and the hosts that have been upgraded to this one.
-    released: Option<(PathBuf, BTreeSet<usize>)>,
+    /// The hosts that have the released programs in `WAIFUD_RELEASED` instead of this version.
+    released: BTreeSet<usize>,
     witness: Option<usize>,
     /// Dropped last: it takes the hosts down.
     lab: Lab,
@@ -54,26 +54,30 @@ impl Cluster {
 
     /// As [`Self::start`], with only the first `count` hosts. The others are machines on the same network without waifud.
     pub async fn start_on(lab: Lab, count: usize, settings: &str) -> Result<Self> {
-        Self::start_with(lab, count, settings, Vec::new(), None).await
+        Self::start_with(lab, count, settings, Vec::new(), BTreeSet::new()).await
     }
 
     /// As [`Self::start`], with the released programs in `WAIFUD_RELEASED` until [`Self::upgrade`] is called.
     pub async fn start_released(lab: Lab, settings: &str) -> Result<Self> {
-        let programs = std::env::var_os("WAIFUD_RELEASED").context("run this with tests/lab/upgrade.sh")?.into();
         let count = lab.hosts().len();
-        Self::start_with(lab, count, settings, Vec::new(), Some((programs, BTreeSet::new()))).await
+        Self::start_with(lab, count, settings, Vec::new(), (1..=count).collect()).await
+    }
+
+    /// Gives these hosts the released programs, and the others this version. Daemons that run are not restarted.
+    pub fn set_released(&mut self, hosts: impl IntoIterator<Item = usize>) {
+        self.released = hosts.into_iter().collect();
     }
 
     /// Stops the daemon of a host, if it runs, and starts this version there.
     pub fn upgrade(&mut self, index: usize, settings: &str) -> Result<()> {
         self.configure(index, settings)?;
-        self.released.iter_mut().for_each(|(_, upgraded)| upgraded.extend([index]));
+        self.released.remove(&index);
         self.restart(index)
     }
 
     /// Undoes [`Self::upgrade`].
     pub fn downgrade(&mut self, index: usize) -> Result<()> {
-        self.released.iter_mut().for_each(|(_, upgraded)| upgraded.retain(|other| *other != index));
+        self.released.insert(index);
         self.restart(index)
     }
 
@@ -84,18 +88,18 @@ impl Cluster {
         self.start_daemon(index)
     }
 
-    fn waifud(&self, index: usize) -> Result<PathBuf> {
-        match &self.released {
-            Some((programs, upgraded)) if !upgraded.contains(&index) => Ok(programs.join("waifud")),
-            _ if self.witness == Some(index) => program("waifud-witness"),
-            _ => program("waifud"),
+    fn program_of(&self, index: usize) -> Result<PathBuf> {
+        if self.released.contains(&index) {
+            let programs = std::env::var_os("WAIFUD_RELEASED").context("run this with tests/lab/upgrade.sh")?;
+            return Ok(Path::new(&programs).join("waifud"));
         }
+        program(if self.witness == Some(index) { "waifud-witness" } else { "waifud" })
     }
 
     /// As [`Self::start`], with daemons that log at debug level.
     pub async fn start_talkative(lab: Lab, settings: &str) -> Result<Self> {
         let count = lab.hosts().len();
-        Self::start_with(lab, count, settings, vec!["WAIFUD_LOG=debug".into()], None).await
+        Self::start_with(lab, count, settings, vec!["WAIFUD_LOG=debug".into()], BTreeSet::new()).await
     }
 
     /// As [`Self::start`], with disks that [`Host::slow_down_disk`] can slow down. Needs a C compiler.
@@ -103,13 +107,13 @@ impl Cluster {
         let count = lab.hosts().len();
         let mut preload = OsString::from("LD_PRELOAD=");
         preload.push(lab.slow_disk()?);
-        Self::start_with(lab, count, settings, vec![preload], None).await
+        Self::start_with(lab, count, settings, vec![preload], BTreeSet::new()).await
     }
 
     /// As [`Self::start`], with daemons that all read this clock.
     pub async fn start_with_clock(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
         let count = lab.hosts().len();
-        Self::start_with(lab, count, settings, clock.environment(), None).await
+        Self::start_with(lab, count, settings, clock.environment(), BTreeSet::new()).await
     }
 
     async fn start_with(
@@ -117,29 +121,37 @@ impl Cluster {
         count: usize,
         settings: &str,
         environment: Vec<OsString>,
-        released: Option<(PathBuf, BTreeSet<usize>)>,
+        released: BTreeSet<usize>,
     ) -> Result<Self> {
         let mut cluster =
             Self { daemons: (0..count).map(|_| None).collect(), environment, released, witness: None, lab };
         for index in 1..=count {
             cluster.add(index, settings)?;
         }
-        cluster.settle().await
+        cluster.settle().await?;
+        Ok(cluster)
     }
 
-    /// Starts daemons on hosts whose data directories belong to an existing cluster. They all read this clock.
-    pub async fn resume(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
-        let mut cluster =
-            Self { daemons: Vec::new(), environment: clock.environment(), released: None, witness: None, lab };
-        for index in 1..=cluster.lab.hosts().len() {
+    /// Configures the first `count` hosts, whose data directories belong to an existing cluster. Their programs read this clock.
+    pub fn stopped(lab: Lab, count: usize, settings: &str, clock: &ShiftedClock) -> Result<Self> {
+        let environment = clock.environment();
+        let mut cluster = Self { daemons: Vec::new(), environment, released: BTreeSet::new(), witness: None, lab };
+        for index in 1..=count {
             cluster.configure(index, settings)?;
-            cluster.start_daemon(index)?;
         }
-        cluster.settle().await
+        Ok(cluster)
+    }
+
+    /// Starts the daemons of a stopped cluster, and waits as [`Self::settle`] does.
+    pub async fn start_all(&mut self) -> Result<()> {
+        for index in 1..=self.daemons.len() {
+            self.start_daemon(index)?;
+        }
+        self.settle().await
     }
 
     /// Waits until all nodes see each other alive and report enough voters.
-    async fn settle(self) -> Result<Self> {
+    pub async fn settle(&self) -> Result<()> {
         let count = self.daemons.len();
         let voters = match count {
             ..3 => 1,
@@ -156,13 +168,13 @@ impl Cluster {
             })
             .await?;
         }
-        Ok(self)
+        Ok(())
     }
 
     fn add(&mut self, index: usize, settings: &str) -> Result<()> {
         self.configure(index, settings)?;
         if index == 1 {
-            self.lab.host(index).exec(self.waifud(index)?, ["init"])?;
+            self.lab.host(index).exec(self.program_of(index)?, ["init"])?;
             self.start_daemon(index)
         } else {
             self.join(index, 1)
@@ -212,7 +224,9 @@ impl Cluster {
         fs::create_dir_all(file.parent().context("a file without a directory")?)?;
         fs::write(&file, &token.stdout)?;
         let witness = (self.witness == Some(index)).then_some("--witness");
-        host.exec(self.waifud(index)?, ["join", "--token-file", "/run/waifud/token"].into_iter().chain(witness))?;
+        let join = Vec::from_iter(["join", "--token-file", "/run/waifud/token"].into_iter().chain(witness));
+        let joined = self.waifud(index, &join)?;
+        ensure!(joined.status.success(), "n{index} could not join: {}", String::from_utf8_lossy(&joined.stderr));
         Ok(())
     }
 
@@ -224,7 +238,7 @@ impl Cluster {
         let host = self.lab.host(index);
         // `env` replaces itself with the daemon, so the process id is the daemon's.
         let path = (self.witness == Some(index)).then(|| "PATH=/nowhere".into());
-        let command = Vec::from_iter(path.into_iter().chain([self.waifud(index)?.into_os_string(), "run".into()]));
+        let command = Vec::from_iter(path.into_iter().chain([self.program_of(index)?.into_os_string(), "run".into()]));
         let daemon = host.spawn("env", self.environment.iter().chain(&command))?;
         self.daemons[index - 1] = Some(daemon);
         let socket = host.path(SOCKET);
@@ -291,6 +305,14 @@ impl Cluster {
     /// The endpoint of a node's API, as seen from outside its host.
     pub fn endpoint(&self, index: usize) -> Endpoint {
         Endpoint::Unix(self.lab.host(index).path(SOCKET))
+    }
+
+    /// Runs a host's `waifud` with the daemons' environment, for at most [`SOON`]. A failure of the command itself is in the
+    /// output, not an error.
+    pub fn waifud(&self, index: usize, arguments: &[&str]) -> Result<Output> {
+        let mut command = self.lab.host(index).command("timeout");
+        command.arg(SOON.as_secs().to_string()).arg("env").args(&self.environment);
+        command.arg(self.program_of(index)?).args(arguments).stdin(Stdio::null()).output().context("cannot run waifud")
     }
 
     /// Runs `waifuctl` against one node. A failure of the command itself is in the output, not an error.

@@ -34,7 +34,6 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         "waifud-control",
         &["waifud-api", "waifud-common", "waifud-consensus", "waifud-macros", "waifud-model", "waifud-tasks"],
     ),
-    ("consensus/histogram", "base2histogram", &[]),
     ("consensus/macros", "waifud-macros", &[]),
     ("consensus/model", "waifud-model", &["waifud-common"]),
     ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-import", "waifud-model"]),

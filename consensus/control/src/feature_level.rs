@@ -89,6 +89,7 @@ fn obstacle(seen: Option<&NodeSeen>, next: u32, now: Timestamp, settled: Duratio
 mod tests {
     use super::*;
     use crate::ports::KnownLevel;
+    use waifud_model::level::{BASE, FIFTH};
 
     const DAY: Duration = Duration::from_hours(24);
 
@@ -98,14 +99,14 @@ mod tests {
         let why = |alive, since, level, known| {
             let level = KnownLevel { level, since: ago(known) };
             let seen =
-                NodeSeen { alive, since: ago(since), level, version: Some("0.1.0".to_owned()), ..NodeSeen::default() };
-            obstacle(Some(&seen), 2, ago(0), DAY, DAY)
+                NodeSeen { alive, since: ago(since), level, version: Some("0.4.0".to_owned()), ..NodeSeen::default() };
+            obstacle(Some(&seen), FIFTH, ago(0), DAY, DAY)
         };
-        assert_eq!(why(true, 90, 1, 0).unwrap(), "it runs 0.1.0");
-        assert_eq!(why(true, 1, 2, 1).unwrap(), "it was upgraded a short while ago");
-        assert_eq!(why(true, 30, 2, 30), None);
-        assert_eq!(why(false, 2, 1, 0).unwrap(), "it is silent, and ran 0.1.0");
-        assert_eq!(why(false, 25, 1, 0), None);
-        assert!(obstacle(None, 2, ago(0), DAY, DAY).is_some());
+        assert_eq!(why(true, 90, BASE, 0).unwrap(), "it runs 0.4.0");
+        assert_eq!(why(true, 1, FIFTH, 1).unwrap(), "it was upgraded a short while ago");
+        assert_eq!(why(true, 30, FIFTH, 30), None);
+        assert_eq!(why(false, 2, BASE, 0).unwrap(), "it is silent, and ran 0.4.0");
+        assert_eq!(why(false, 25, BASE, 0), None);
+        assert!(obstacle(None, FIFTH, ago(0), DAY, DAY).is_some());
     }
 }

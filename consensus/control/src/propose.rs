@@ -146,15 +146,13 @@ impl Author {
     }
 }
 
-/// Asks a `rule` whether the cluster would accept a command that needs this feature level. A refusal is the failure
-/// that proposing the command would return.
+/// Asks a `rule` whether the cluster would accept a command. A refusal is the failure that proposing the command would
+/// return. The caller checks the feature level, if the command needs a new one.
 pub async fn dry_run<T: Send + 'static>(
     consensus: &Handle,
     scope: &Scope,
-    level: u32,
     rule: impl FnOnce(&View<'_>) -> Result<Result<T, Reject>, ReadError> + Send + 'static,
 ) -> Result<T, ControlError> {
-    consensus.check_level(level).map_err(ControlError::Propose)?;
     match consensus.read(rule).await? {
         Ok(allowed) => Ok(allowed),
         Err(reject) => Err(rejected(consensus, scope, reject).await),

@@ -1,4 +1,4 @@
-//! What the replicated state knows of backups. All of it needs feature level 2.
+//! What the replicated state knows of backups.
 //!
 //! A target's repository is the truth about its backups. The state has a list of them, so that lists, schedules and
 //! monitoring work while a target is away.
@@ -39,7 +39,7 @@ pub struct Target {
     /// Whether an administrator has confirmed that the recovery sheet is kept outside the cluster.
     pub sheet_confirmed: bool,
     pub pruning: Pruning,
-    /// Whether this cluster must not write to it or delete from it. Since feature level 3.
+    /// Whether this cluster must not write to it or delete from it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
 }
@@ -101,7 +101,7 @@ pub struct Backup {
     pub proof: Proof,
     /// Whether it was deleted. The record stays until the target has removed the backup.
     pub deleted: bool,
-    /// Whether another cluster made it, or another [history](Lineage) of this one. Since feature level 3.
+    /// Whether another cluster made it, or another [history](Lineage) of this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub foreign: bool,
 }
@@ -193,7 +193,6 @@ pub struct BackupSchedule {
     pub target: TargetName,
     pub every: Interval,
     pub keep: Keep,
-    /// Since feature level 4, as the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<At>,
     /// When the newest backup is verified, in place of once a week.
@@ -213,13 +212,13 @@ pub struct Notify {
     /// A URL that gets a POST.
     pub webhook: Option<String>,
     pub mail: Option<Mail>,
-    /// The URL of a topic of ntfy. Since feature level 3.
+    /// The URL of a topic of ntfy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ntfy: Option<String>,
-    /// A URL that the leader calls every minute. Since feature level 3.
+    /// A URL that the leader calls every minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<String>,
-    /// The cluster's name in messages. Since feature level 4.
+    /// The cluster's name in messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }

@@ -85,16 +85,14 @@ crate::vm_struct! {
             pub cd: Patch<ImageRef>,
             /// The complete list of host bridges that the VM has a network card on.
             pub bridges: Option<Vec<BridgeName>>,
-            /// The pools of data disks that are added or moved. Since feature level 2.
+            /// The pools of data disks that are added or moved.
             #[serde(skip_serializing_if = "BTreeMap::is_empty")]
             pub disk_pools: BTreeMap<DiskName, PoolName>,
-            /// Since feature level 3.
             #[serde(skip_serializing_if = "Patch::is_keep")]
             pub drivers_cd: Patch<ImageRef>,
-            /// Gives each CPU a socket of its own. Since feature level 4.
+            /// Gives each CPU a socket of its own.
             #[serde(skip_serializing_if = "std::ops::Not::not")]
             pub split_socket: bool,
-            /// Since feature level 4.
             #[serde(skip_serializing_if = "Patch::is_keep")]
             pub expiry: Patch<Expiry>,
         }
@@ -175,14 +173,7 @@ impl VmChange {
     /// The feature level that the change needs because of the settings that it contains.
     pub fn level(&self) -> u32 {
         let names = crate::vm_setting_names! { (plain_names) { self } all };
-        let pools = (!self.disk_pools.is_empty()).then_some("disk_pools");
-        names
-            .into_iter()
-            .chain([pools, (!self.drivers_cd.is_keep()).then_some("drivers_cd")])
-            .flatten()
-            .filter_map(settings::find)
-            .map(|setting| setting.since)
-            .fold(if self.split_socket || !self.expiry.is_keep() { level::FOURTH } else { level::FIRST }, u32::max)
+        names.into_iter().flatten().filter_map(settings::find).map(|setting| setting.since).fold(level::BASE, u32::max)
     }
 
     fn disk(&self, spec: &mut VmSpec, vm: &Vm, name: &DiskName, size: Option<ByteSize>) -> Result<(), Reject> {

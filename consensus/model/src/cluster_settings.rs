@@ -1,4 +1,4 @@
-//! What an administrator sets for the whole cluster, or for one node. It needs feature level 4.
+//! What an administrator sets for the whole cluster, or for one node.
 
 use crate::{firewall::StorageAccess, forward::Forward, hardware::TimeZone, ids::ForwardId, level, size::ByteSize};
 use serde::{Deserialize, Serialize};

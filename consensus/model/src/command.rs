@@ -134,7 +134,7 @@ pub enum Command {
         /// The address where peers now reach it.
         advertise: SocketAddr,
         capacity: Capacity,
-        /// What its guests can be given; none leaves it as it is. Since feature level 2.
+        /// What its guests can be given; none leaves it as it is.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         platform: Option<Platform>,
     },
@@ -175,7 +175,7 @@ pub enum Command {
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
         /// When the command was given to a node that could not reach the cluster. It is refused if another power
-        /// command came later. Since feature level 2.
+        /// command came later.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         asked: Option<Timestamp>,
     },
@@ -186,7 +186,7 @@ pub enum Command {
         grace: Option<u32>,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
-        /// Boot once from the CD. This also starts a VM that is stopped. Since feature level 3.
+        /// Boot once from the CD. This also starts a VM that is stopped.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         from_cd: bool,
     },
@@ -229,7 +229,7 @@ pub enum Command {
         vm: VmId,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
-        /// Delete the disks immediately instead of keeping them for a while. Since feature level 2.
+        /// Delete the disks immediately instead of keeping them for a while.
         #[serde(default, skip_serializing_if = "Not::not")]
         now: bool,
     },
@@ -254,17 +254,17 @@ pub enum Command {
     ReportVmEvents(Vec<VmReport>),
     /// All members support a higher feature level; proposed by the leader.
     RaiseFeatureLevel(u32),
-    /// Records that a user had a node delete a disk that no VM uses. Since feature level 2.
+    /// Records that a user had a node delete a disk that no VM uses.
     DeleteDisk {
         node: NodeId,
         disk: String,
     },
-    /// Adds the CA that will replace the one for HTTPS. Since feature level 2.
+    /// Adds the CA that will replace the one for HTTPS.
     AddHttpsCa(CertificateAuthority),
-    /// Replaces the CA for HTTPS with the added one. Since feature level 2.
+    /// Replaces the CA for HTTPS with the added one.
     RetireHttpsCa,
     /// Replaces the CA that signs the nodes' certificates for each other. Join tokens name the old one, so this revokes
-    /// them. Since feature level 2.
+    /// them.
     ReplaceNodeCa(CertificateAuthority),
     /// Changes what is recorded about a template version, or makes it the newest one.
     ChangeTemplateVersion(VersionChange),
@@ -298,6 +298,9 @@ pub struct InitCluster {
     pub cidr: Ipv4Net,
     pub subnet_prefix: u8,
     pub node: NewNode,
+    /// The cluster's first feature level. The logs of 0.4 lack it, and this version cannot apply them from their start.
+    #[serde(default, skip_serializing_if = "crate::settings::is_zero")]
+    pub level: u32,
 }
 
 impl fmt::Debug for InitCluster {

@@ -59,7 +59,7 @@ pub struct Authority {
     /// The description that the token's creator gave it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// The name of the person behind the token. Since feature level 4.
+    /// The name of the person behind the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! A recorded request to delete a VM after some time. Since feature level 4.
+//! A recorded request to delete a VM after some time.
 //!
 //! It belongs to the record and not to the specification, so copies, restored and undeleted VMs do not inherit it.
 

@@ -1,7 +1,6 @@
-//! The failover of a VM whose disks are on Ceph, and the record of a VM's last failovers. It needs feature level 3.
+//! The failover of a VM whose disks are on Ceph, and the record of a VM's last failovers.
 
 use crate::{
-    level,
     name::{NodeName, PoolName},
     storage::{NodePools, PoolKind},
     time::Timestamp,
@@ -66,7 +65,7 @@ pub struct Failover {
     pub at: Timestamp,
     pub from: NodeName,
     pub by: FailoverPolicy,
-    /// The most seconds of writes that an automatic one to a replica has lost. Since feature level 4.
+    /// The most seconds of writes that an automatic one to a replica has lost.
     /// For a manual one, the age of the replica, since level 5: the old guest may go on writing after that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<u32>,
@@ -90,13 +89,12 @@ impl VmSpec {
 
     /// Why it cannot have its automatic failover with these pools, as the continuation of a sentence that begins with the node's
     /// name. `by_replica` is whether it may do without Ceph.
-    pub fn failover_misfit(&self, pools: &NodePools, feature_level: u32, by_replica: bool) -> Option<String> {
+    pub fn failover_misfit(&self, pools: &NodePools, by_replica: bool) -> Option<String> {
         let is_local = |(name, _): &(&PoolName, _)| {
             !is_on_ceph(pools, name) && (name.is_default() || name.is_outside() || pools.contains_key(*name))
         };
         let (name, _) = self.disks().find(is_local).filter(|_| !self.failover.is_manual())?;
-        let could_replicate = feature_level >= level::FOURTH
-            && self.disks().all(|(pool, _)| !is_on_ceph(pools, pool) && !pool.is_outside());
+        let could_replicate = self.disks().all(|(pool, _)| !is_on_ceph(pools, pool) && !pool.is_outside());
         let off = "waifuctl set --failover manual turns that off";
         if could_replicate && by_replica {
             let what = if self.hardware.any_mac { "cards with any_mac" } else { "devices" };

@@ -1,4 +1,4 @@
-//! The firewall between VMs: rules that name labels, and what a VM may reach outside. Since feature level 4.
+//! The firewall between VMs: rules that name labels, and what a VM may reach outside.
 //!
 //! Rules have no order, and name no node and no VM's address, so they follow a VM everywhere. [`Policy`] turns them into addresses.
 

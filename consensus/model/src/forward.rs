@@ -21,7 +21,6 @@ use std::{collections::BTreeSet, fmt, net::Ipv4Addr};
 /// Addresses that are not routed in the internet (RFC 6890), beside the private ones and those for documentation.
 const SPECIAL: [Ipv4Net; 2] = [crate::network::TAILNET, Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15)];
 
-/// Since feature level 4, as everything in this module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forward {
     pub target: ForwardTarget,

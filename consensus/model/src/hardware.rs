@@ -50,30 +50,30 @@ crate::vm_struct! {
             /// The host bridges it has a network card on, in order, in addition to its card on the cluster's network.
             pub bridges: Vec<BridgeName>,
             /// Whether the guest sees [`VmId::neutral_uuid`](crate::ids::VmId::neutral_uuid) instead of the id. True for
-            /// VMs created since feature level 2. Older ones keep their UUID, because licences may be bound to it.
+            /// new VMs. Those of waifud 0.1 keep their UUID, because licences may be bound to it.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub neutral_uuid: bool,
-            /// The pools of the data disks that are not in the default one. Since feature level 2.
+            /// The pools of the data disks that are not in the default one.
             #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
             pub disk_pools: BTreeMap<DiskName, PoolName>,
             /// Whether a VM without a template was installed from a CD. It keeps that type of CD drive.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub installed: bool,
-            /// The libvirt domain that it was. Since feature level 2.
+            /// The libvirt domain that it was.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub imported: Option<Box<Imported>>,
-            /// What it keeps of that domain's hardware. Since feature level 2.
+            /// What it keeps of that domain's hardware.
             #[serde(default, skip_serializing_if = "Inherited::is_empty")]
             pub inherited: Inherited,
-            /// The image in its second CD drive. Since feature level 3.
+            /// The image in its second CD drive.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub drivers_cd: Option<ImageRef>,
             /// Whether its CPUs are the cores of one socket. Otherwise each is a socket, of which Windows uses only one or two.
-            /// But with cores, libvirt refuses a live move between QEMU 10 and older versions. Since feature level 3.
+            /// But with cores, libvirt refuses a live move between QEMU 10 and older versions.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub one_socket: bool,
-            /// Whether its cloud-init documents bring up its cards on bridges. True for VMs created from a disk image since
-            /// feature level 4; older ones keep their documents.
+            /// Whether its cloud-init documents bring up its cards on bridges. True for VMs created from a disk image. Those
+            /// of waifud 0.3 and older keep their documents.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub lan_dhcp: bool,
         }

@@ -1,5 +1,5 @@
 //! What a node can give to guests besides CPUs, memory and disks: its devices, its VLANs, and programs such as that for
-//! a TPM. All of it needs feature level 3.
+//! a TPM.
 
 use crate::{
     cluster_settings::{Overcommit, SettingsChange},
@@ -27,7 +27,7 @@ pub enum HostCommand {
     AddDevice(NodeId, DeviceName, DeviceSource),
     RemoveDevice(NodeId, DeviceName),
     /// Changes the settings of a node, or those of the cluster and all its nodes. A node can only give the cluster its first time
-    /// zone. Since feature level 4.
+    /// zone.
     Configure(Option<NodeId>, SettingsChange),
 }
 
@@ -37,7 +37,6 @@ pub struct Host {
     pub abilities: Abilities,
     /// The devices that an administrator has named.
     pub devices: BTreeMap<DeviceName, DeviceSource>,
-    /// Since feature level 4.
     #[serde(skip_serializing_if = "Overcommit::is_none")]
     pub overcommit: Overcommit,
 }

@@ -1,11 +1,10 @@
-//! What the replicated state knows of VMs that were libvirt domains before. All of it needs feature level 2.
+//! What the replicated state knows of VMs that were libvirt domains before.
 //!
 //! Their disks stay where they are. The record has them in the pool [`PoolName::outside`](crate::name::PoolName::outside),
 //! which no node offers: naming it gives access to no path. Paths enter the state only by an administrator's import.
 
 use crate::{
     hardware::DataDisk,
-    level,
     name::BridgeName,
     size::ByteSize,
     template::ImageFormat,
@@ -71,18 +70,18 @@ pub struct Inherited {
     pub hyperv: bool,
     /// The bridges that its cards were on. It may stay on them even if its node does not offer them.
     pub bridges: Vec<BridgeName>,
-    /// For a copy or a restored VM, the default user of the template that the original had. Since feature level 3.
+    /// For a copy or a restored VM, the default user of the template that the original had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<UserName>,
 }
 
 impl VmSpec {
     /// For a VM whose disks do not depend on its template. `version` is that template, if the cluster has it.
-    pub fn leave_template(&mut self, version: Option<&TemplateVersion>, feature_level: u32) {
+    pub fn leave_template(&mut self, version: Option<&TemplateVersion>) {
         let system =
             version.map_or_else(|| GuestSystem::of_template(self.image.template.as_str()), TemplateVersion::guest);
         let inherited = &mut self.hardware.inherited;
-        inherited.user = system.user.or(inherited.user.take()).filter(|_| feature_level >= level::THIRD);
+        inherited.user = system.user.or(inherited.user.take());
         self.image = ImageRef::none();
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     change,
     forward::ForwardTarget,
     ids::{NodeId, TokenId, VmId},
-    level, network,
+    network,
     placement::Reserved,
     state::ClusterState,
     template::ImageFormat,
@@ -74,27 +74,24 @@ pub fn check(state: &ClusterState) -> Vec<Violation> {
 
 /// The nodes with more resources allocated than they have. Apply never places a VM that does not fit, so this is
 /// empty unless a node [reports](crate::command::Command::UpdateNode) less capacity than before. Such a report states
-/// a fact and is never refused. Nodes that overcommit are left out.
+/// a fact and is never refused. Nodes that overcommit are left out. So are CPUs, because a stopped VM can always be
+/// started.
 pub fn overbooked(state: &ClusterState) -> Vec<Violation> {
     let mut promised: BTreeMap<NodeId, Reserved> = BTreeMap::new();
     for vm in state.vms.values() {
         let sum = promised.entry(vm.node).or_default();
         *sum = sum.and(vm.spec.cpus, vm.spec.memory_promised(), vm.allocation().disk);
     }
-    // Since feature level 2, a stopped VM can always be started, even if no CPUs are unallocated.
-    let limits_cpus = state.cluster.as_ref().is_none_or(|cluster| cluster.feature_level < level::SECOND);
     let mut found = Vec::new();
     for (&node, sum) in &promised {
         let Some(capacity) = state.nodes.get(&node).filter(|n| n.host.overcommit.is_none()).map(|n| &n.capacity) else {
             continue;
         };
         let amounts = [
-            ("CPUs", sum.cpus, u64::from(capacity.cpus)),
             ("memory", sum.memory.as_bytes(), capacity.memory.as_bytes()),
             ("disk", sum.disk.as_bytes(), capacity.disk.as_bytes()),
         ];
-        let limited = |resource: &str| limits_cpus || resource != "CPUs";
-        let over = amounts.into_iter().filter(|(resource, promised, has)| promised > has && limited(resource));
+        let over = amounts.into_iter().filter(|(_, promised, has)| promised > has);
         found.extend(over.map(|(resource, promised, has)| Violation::Overbooked { node, resource, promised, has }));
     }
     found

@@ -1,4 +1,4 @@
-//! The lease by which a VM with a replica fails over by itself. It needs feature level 4.
+//! The lease by which a VM with a replica fails over by itself.
 //!
 //! While a lease is held, the guest's frames pass only as long as the replica's node renews it. So that node knows when the guest
 //! is off the network, and may take the VM over. Ending a lease is always safe, because that only forbids a takeover.

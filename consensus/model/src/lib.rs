@@ -16,7 +16,7 @@
 //! ```
 
 // The macros of `settings` name functions by this path, in this crate too.
-#[allow(unused_extern_crates, reason = "used as soon as a setting came after the first feature level")]
+#[allow(unused_extern_crates, reason = "only the paths in serde's attributes use it")]
 extern crate self as waifud_model;
 
 pub mod alert;

@@ -26,16 +26,16 @@ pub struct TokenLimits {
     pub bridges: BTreeSet<BridgeName>,
     /// What all VMs in the token's scope may use together.
     pub quota: Quota,
-    /// The VLANs that the holder may use on bridges. Since feature level 3, as the next one.
+    /// The VLANs that the holder may use on bridges.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub vlans: BTreeMap<BridgeName, VlanSet>,
     /// The devices that the holder may give to VMs.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub devices: BTreeSet<DeviceName>,
-    /// The ports and floating addresses that the holder may forward. Since feature level 4.
+    /// The ports and floating addresses that the holder may forward.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub forwards: BTreeSet<Grant>,
-    /// The most that the holder's new VMs may reach. Since feature level 4, as the next one.
+    /// The most that the holder's new VMs may reach.
     #[serde(skip_serializing_if = "Outside::is_all")]
     pub outside: Outside,
     /// The longest life of those VMs, in seconds from their creation.

@@ -1,4 +1,4 @@
-//! The move of a VM to another node, and the emptying of a node. All of it needs feature level 3.
+//! The move of a VM to another node, and the emptying of a node.
 //!
 //! ```text
 //!   Copying ──► Stopping (only for a restart) ──► Switched    the target owns the VM
@@ -12,7 +12,6 @@ use crate::{
     failover::{Failover, FailoverPolicy},
     ids::{Generation, NodeId, TaskId, VmId},
     lease::{Lease, LeaseCommand},
-    level,
     name::{NodeName, PoolName},
     reboot::RebootCommand,
     replica::{Point, Replica},
@@ -38,10 +37,8 @@ pub struct Moves {
     /// The last ones, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failovers: Vec<Failover>,
-    /// Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<WayBack>,
-    /// Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     /// The replica that replaces the present one when it is complete. Nothing fails over to it. Since feature level 5.
@@ -91,7 +88,7 @@ impl Migration {
     /// What the target holds for the VM meanwhile. No command may change this during the move.
     pub fn allocation(&self, spec: &VmSpec) -> Allocation {
         let desired = if self.mode == Mode::Stopped { Desired::Stopped } else { Desired::Running };
-        self.applied(spec).allocation(desired, level::THIRD)
+        self.applied(spec).allocation(desired)
     }
 }
 
@@ -175,7 +172,7 @@ pub struct Evacuation {
     /// Only the VMs with automatic failover leave.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_automatic: bool,
-    /// The target for all VMs. This and the following need feature level 4.
+    /// The target for all VMs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeId>,
     /// The most bytes per second of each move.
@@ -193,10 +190,6 @@ impl Evacuation {
     pub fn takes(&self, vm: &Vm) -> bool {
         !((self.only_automatic && vm.spec.failover.is_manual())
             || (self.leaves_stopped && vm.desired == Desired::Stopped))
-    }
-
-    pub(crate) const fn has_options(&self) -> bool {
-        self.to.is_some() || self.rate.is_some() || self.leaves_stopped || self.parallel.is_some()
     }
 }
 
@@ -237,25 +230,31 @@ pub enum MigrationCommand {
     /// Uncordons it, and has them return.
     Restore(NodeId),
     /// Gives a VM a replica, changes it, or deletes it.
-    Replicate { vm: VmId, replica: Option<Replica>, expect: Option<Generation> },
+    Replicate {
+        vm: VmId,
+        replica: Option<Replica>,
+        expect: Option<Generation>,
+    },
     /// Makes the replica's node the owner. Only the record that the user has seen may be overruled.
     FailOver {
         vm: VmId,
         point: Box<Point>,
         expect: Generation,
-        /// The VM gives up its CPU model and its machine type, which that node lacks. Since feature level 4.
+        /// The VM gives up its CPU model and its machine type, which that node lacks.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         any_platform: bool,
     },
     #[serde(rename = "TakeOver")]
     CephFailover(CephFailover),
-    /// Since feature level 4.
     Lease(LeaseCommand),
-    /// Since feature level 4.
     Reboot(RebootCommand),
     /// Names the replica that a VM with a replica is to have. One on another node becomes its [next](Moves::next_replica)
     /// one, and the present one ends that. Since feature level 5.
-    RelocateReplica { vm: VmId, replica: Replica, expect: Option<Generation> },
+    RelocateReplica {
+        vm: VmId,
+        replica: Replica,
+        expect: Option<Generation>,
+    },
     /// The owner reports that this next replica is complete. Since feature level 5.
     SwitchReplica(VmId, TaskId),
 }

@@ -38,16 +38,15 @@ pub struct Node {
     pub mesh: Option<MeshEnd>,
     /// When it joined, in log time.
     pub joined_at: Timestamp,
-    /// What its guests can be given; none until the node has reported it. Since feature level 2.
+    /// What its guests can be given; none until the node has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
-    /// Its pools, as it last reported them. Since feature level 2.
+    /// Its pools, as it last reported them.
     #[serde(default, skip_serializing_if = "NodePools::is_empty")]
     pub pools: NodePools,
-    /// Set while it moves its VMs away, and afterwards. Since feature level 3.
+    /// Set while it moves its VMs away, and afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evacuation: Option<Evacuation>,
-    /// Since feature level 3.
     #[serde(default, skip_serializing_if = "Host::is_empty")]
     pub host: Host,
 }
@@ -75,7 +74,7 @@ pub struct Platform {
     /// emulated, because that does not depend on the CPU.
     pub cpu_model: Option<CpuModel>,
     pub machine: MachineType,
-    /// What its CPU can add to that baseline. Since feature level 4.
+    /// What its CPU can add to that baseline.
     #[serde(default, skip_serializing_if = "crate::settings::is_blank")]
     pub cpu_features: CpuFeatures,
 }
@@ -140,7 +139,7 @@ impl Capacity {
         }
     }
 
-    /// A *witness* only votes, and is always cordoned. All other nodes are *hosts*. Since feature level 3.
+    /// A *witness* only votes, and is always cordoned. All other nodes are *hosts*.
     pub const fn is_witness(&self) -> bool {
         self.threads == 0
     }

@@ -152,7 +152,7 @@ impl Letter for Waiting {
     ];
 }
 
-/// The letter of [`VmObservation::cloud_init_done`]. It is written among those of [`SeenBySet`], because older nodes
+/// The letter of [`VmObservation::cloud_init_done`]. It is written among those of [`SeenBySet`], because nodes of 0.4
 /// ignore unknown letters there. They would refuse the whole observation if it had a field of its own.
 const DONE: &str = "d";
 /// The letter of [`VmObservation::unseen`], written in the same place for the same reason.

@@ -15,7 +15,6 @@ use crate::{
     hardware::{Baseline, CpuModel, MachineType},
     ids::NodeId,
     labels::{Label, Labels, RequiredLabels},
-    level,
     name::{BridgeName, NodeName, PoolName},
     node::{Arch, Capacity, Platform},
     reject::Resource,
@@ -109,12 +108,9 @@ impl Reserved {
         }
     }
 
-    /// The same as counted at a feature level: since the second one, with the memory that QEMU itself needs.
+    /// The same with the memory that QEMU itself needs.
     #[must_use]
-    pub fn counted_at(self, feature_level: u32) -> Self {
-        if feature_level < level::SECOND {
-            return self;
-        }
+    pub fn with_qemu(self) -> Self {
         let qemu = ByteSize::bytes(QEMU_MEMORY.as_bytes().saturating_mul(self.vms.into()));
         Self { memory: self.memory + qemu, ..self }
     }

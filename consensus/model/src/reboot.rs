@@ -1,4 +1,4 @@
-//! The reboot of hosts in turn. It needs feature level 4.
+//! The reboot of hosts in turn.
 //!
 //! Each host takes its own turn through the phases, so no node has to outlive the reboot. The state has only the last one.
 

@@ -110,7 +110,7 @@ pub enum Reject {
         /// How much is unallocated; bytes or CPUs.
         free: u64,
     },
-    /// See [`CreateVm::beside_at_most`](crate::command::CreateVm::beside_at_most). Since feature level 3.
+    /// See [`CreateVm::beside_at_most`](crate::command::CreateVm::beside_at_most).
     #[error("node {0} has got other VMs since it was chosen")]
     Crowded(NodeId),
     #[error("there is no peer {0}")]
@@ -153,13 +153,11 @@ pub enum Reject {
     NoUpstream(TemplateName),
     #[error("no catalog entry {0} was added to the cluster")]
     NoSuchEntry(TemplateName),
-    /// Since feature level 3, as the next one.
     #[error("VM {0} is moving to another node")]
     Migrating(VmId),
     /// The move that the command names has ended, or is in another phase.
     #[error("the move of VM {0} has gone on meanwhile")]
     MigrationChanged(VmId),
-    /// Since feature level 4, as those below.
     #[error("{opening} is forwarded already")]
     ForwardTaken {
         opening: String,

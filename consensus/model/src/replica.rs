@@ -1,4 +1,4 @@
-//! A copy of a VM's disks on another node, which can take the VM over. It needs feature level 3.
+//! A copy of a VM's disks on another node, which can take the VM over.
 
 use crate::{
     ids::{NodeId, SnapshotId, TaskId, VmId},

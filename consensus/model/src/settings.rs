@@ -51,7 +51,7 @@ pub struct Setting {
     /// When a running guest gets a new value.
     pub takes: TakesEffect,
     pub scoped: Scoped,
-    /// The feature level that it came with.
+    /// The feature level that a value other than the default needs.
     pub since: u32,
     pub value: Value,
 }
@@ -94,7 +94,7 @@ impl fmt::Display for DisplayValue {
 }
 
 const fn one(name: &'static str, takes: TakesEffect, scoped: Scoped, read: fn(&VmSpec) -> DisplayValue) -> Setting {
-    Setting { name, takes, scoped, since: level::FIRST, value: Value::One(read) }
+    Setting { name, takes, scoped, since: level::BASE, value: Value::One(read) }
 }
 
 const fn named(
@@ -103,18 +103,18 @@ const fn named(
     scoped: Scoped,
     read: fn(&VmSpec) -> Vec<(String, DisplayValue)>,
 ) -> Setting {
-    Setting { name, takes, scoped, since: level::FIRST, value: Value::Named(read) }
+    Setting { name, takes, scoped, since: level::BASE, value: Value::Named(read) }
 }
 
 const fn cloud_init(name: &'static str) -> Setting {
-    Setting { name, takes: TakesEffect::NextStart, scoped: Free, since: level::FIRST, value: Value::CloudInit }
+    Setting { name, takes: TakesEffect::NextStart, scoped: Free, since: level::BASE, value: Value::CloudInit }
 }
 
 /// The level in a row of the table, if it has one.
 const fn level_in(row: &[u32]) -> u32 {
     match row {
         [since, ..] => *since,
-        [] => level::FIRST,
+        [] => level::BASE,
     }
 }
 
@@ -143,11 +143,11 @@ fn image(image: &ImageRef) -> String {
 macro_rules! lists {
     ({}
         upkeep { $($(#[$u_doc:meta])* $u:ident { type: $u_type:ty, json: $u_json:ident, default: $u_default:expr,
-            takes: $u_takes:ident, scoped: $u_scoped:expr, missing: $u_missing:tt, omitted: $u_omitted:tt, $(since: $u_since:expr,)? })* }
+            takes: $u_takes:ident, scoped: $u_scoped:expr, missing: $u_missing:tt, omitted: $u_omitted:tt, $(optional: $u_level:ident,)? })* }
         restart { $($(#[$r_doc:meta])* $r:ident { type: $r_type:ty, json: $r_json:ident, default: $r_default:expr,
-            takes: $r_takes:ident, scoped: $r_scoped:expr, missing: $r_missing:tt, omitted: $r_omitted:tt, $(since: $r_since:expr,)? })* }
+            takes: $r_takes:ident, scoped: $r_scoped:expr, missing: $r_missing:tt, omitted: $r_omitted:tt, $(optional: $r_level:ident,)? })* }
         hardware { $($(#[$h_doc:meta])* $h:ident { type: $h_type:ty, json: $h_json:ident, default: $h_default:expr,
-            takes: $h_takes:ident, scoped: $h_scoped:expr, missing: $h_missing:tt, omitted: $h_omitted:tt, $(since: $h_since:expr,)? })* }
+            takes: $h_takes:ident, scoped: $h_scoped:expr, missing: $h_missing:tt, omitted: $h_omitted:tt, $(optional: $h_level:ident,)? })* }
     ) => {
         /// All settings, in the order in which events list them.
         pub const SETTINGS: &[Setting] = &[
@@ -157,25 +157,22 @@ macro_rules! lists {
             one("disk", TakesEffect::LiveOrNextStart, Limited, |spec| DisplayValue::size(spec.disk)),
             named("labels", TakesEffect::AtOnce, Limited, labels),
             $(Setting {
-                since: level_in(&[$($u_since)?]),
+                since: level_in(&[$(level::$u_level)?]),
                 ..one(stringify!($u), TakesEffect::$u_takes, $u_scoped, |spec| DisplayValue::text(&spec.$u))
             },)*
             $(Setting {
-                since: level_in(&[$($r_since)?]),
+                since: level_in(&[$(level::$r_level)?]),
                 ..one(stringify!($r), TakesEffect::$r_takes, $r_scoped, |spec| DisplayValue::text(&spec.$r))
             },)*
             $(Setting {
-                since: level_in(&[$($h_since)?]),
+                since: level_in(&[$(level::$h_level)?]),
                 ..one(stringify!($h), TakesEffect::$h_takes, $h_scoped, |spec| DisplayValue::text(&spec.hardware.$h))
             },)*
             one("cd", TakesEffect::LiveOrNextStart, Free, |spec| DisplayValue::optional(spec.hardware.cd.as_ref().map(image))),
-            Setting {
-                since: level::THIRD,
-                ..one("drivers_cd", TakesEffect::NextStart, Free, |spec| DisplayValue::optional(spec.hardware.drivers_cd.as_ref().map(image)))
-            },
+            one("drivers_cd", TakesEffect::NextStart, Free, |spec| DisplayValue::optional(spec.hardware.drivers_cd.as_ref().map(image))),
             one("bridges", TakesEffect::LiveOrNextStart, Limited, bridges),
             named("disks", TakesEffect::LiveOrNextStart, Limited, disks),
-            Setting { since: level::SECOND, ..named("disk_pools", TakesEffect::AtOnce, Free, disk_pools) },
+            named("disk_pools", TakesEffect::AtOnce, Free, disk_pools),
             cloud_init("ssh_keys"),
             cloud_init("user_data"),
             cloud_init("network_config"),
@@ -224,7 +221,7 @@ impl Setting {
 pub fn level_of(spec: &VmSpec) -> u32 {
     let plain = VmSpec::new(spec.cpus, spec.memory, spec.disk, spec.image.clone());
     let levels = SETTINGS.iter().filter(|setting| setting.differs(&plain, spec)).map(|setting| setting.since);
-    levels.fold(if spec.hardware.one_socket { level::THIRD } else { level::FIRST }, u32::max)
+    levels.fold(level::BASE, u32::max)
 }
 
 /// The first [`Scoped::Tighter`] setting that a change raises or removes.

@@ -17,6 +17,8 @@ pub struct ByteSize(u64);
 pub enum SizeError {
     #[error("{0:?} is not a size; write a number with K, M, G or T, for example 512M or 10G")]
     Invalid(String),
+    #[error("{0:?} is not a size, because a comma is ambiguous; write 1.5G or 1500M, for example")]
+    Comma(String),
     #[error("{number} without a unit means bytes; write {remedy}")]
     NoUnit {
         number: String,
@@ -30,6 +32,8 @@ const BYTES: ByteSize = ByteSize::mib(1);
 
 /// From this number on, a size without a unit can only have been meant in megabytes.
 const MEGABYTES: u64 = 1024;
+
+const PARSER: parse_size::Config = parse_size::Config::new().with_binary();
 
 const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
@@ -163,32 +167,25 @@ impl FromStr for ByteSize {
     type Err = SizeError;
 
     fn from_str(text: &str) -> Result<Self, SizeError> {
+        if text.contains(',') {
+            return Err(SizeError::Comma(text.to_owned()));
+        }
         let refuse = || SizeError::Invalid(text.to_owned());
-        let trimmed = text.trim();
-        let split = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(trimmed.len());
-        let (number, suffix) = trimmed.split_at(split);
-        let multiplier = match suffix.trim_start().to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
-            "k" | "ki" | "kib" | "kb" => 1u64 << 10,
-            "m" | "mi" | "mib" | "mb" => 1 << 20,
-            "g" | "gi" | "gib" | "gb" => 1 << 30,
-            "t" | "ti" | "tib" | "tb" => 1 << 40,
-            _ => return Err(refuse()),
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let whole: u64 = whole.parse().map_err(|_| refuse())?;
-        let bytes = whole.checked_mul(multiplier).ok_or_else(refuse)?;
-        if number.contains('.') && (fraction.is_empty() || fraction.len() > 6) {
+        let unit = text.trim().trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+        let number = text.trim().strip_suffix(unit).unwrap_or_default();
+        let unit = unit.trim_start();
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+        // The parser would accept `1 5G` and `1e9`, and its arithmetic overflows with more than 20 digits.
+        let is_unit = unit.chars().next().is_none_or(|first| "bkmgt".contains(first.to_ascii_lowercase()));
+        if !is_unit || whole.len() > 20 || fraction.len() > 6 || fraction.contains('.') {
             return Err(refuse());
         }
-        let mut part = 0;
-        if !fraction.is_empty() {
-            let digits: u64 = fraction.parse().map_err(|_| refuse())?;
-            part = (u128::from(digits) * u128::from(multiplier) / 10u128.pow(fraction.len() as u32)) as u64;
-        }
-        let size = bytes.checked_add(part).map(Self).ok_or_else(refuse)?;
-        if suffix.is_empty() && size < BYTES && (whole > 0 || !fraction.is_empty()) {
-            let remedy = if whole < MEGABYTES { format!("{number}G, or {number}M") } else { format!("{number}M") };
+        // The parser rounds a fraction to the nearest byte. Stored sizes were rounded down, and documents must match them.
+        let parse = |digits: &str| PARSER.parse_size(format!("{digits}{unit}")).map_err(|_| refuse());
+        let part = parse(fraction)? / 10_u64.pow(fraction.len() as u32);
+        let size = parse(whole)?.checked_add(part).map(Self).ok_or_else(refuse)?;
+        if unit.is_empty() && size < BYTES && (size > Self::ZERO || number.contains('.')) {
+            let remedy = if size.0 < MEGABYTES { format!("{number}G, or {number}M") } else { format!("{number}M") };
             return Err(SizeError::NoUnit { number: number.to_owned(), remedy });
         }
         Ok(size)
@@ -247,6 +244,7 @@ mod tests {
         let cases = [
             ("512M", 512 << 20, "512 MiB"),
             ("1.5G", 3 << 29, "1.5 GiB"),
+            ("1.2gb", 1_288_490_188, "1.2 GiB"),
             ("10 GiB", 10 << 30, "10 GiB"),
             ("512Mi", 512 << 20, "512 MiB"),
             ("4Gi", 4 << 30, "4 GiB"),
@@ -260,6 +258,10 @@ mod tests {
         for bad in ["", "G", "-1", "1X", "1e9", "18446744073709551616", "99999999999T", "1.", ".5G"] {
             assert!(bad.parse::<ByteSize>().is_err(), "{bad}");
         }
+        for bad in ["1 5G", "1_000M", "1.2.3G", "1i", "1P", "1G B", "184467440737095516155"] {
+            assert_eq!(bad.parse::<ByteSize>(), Err(SizeError::Invalid(bad.to_owned())));
+        }
+        assert_eq!("1,5G".parse::<ByteSize>(), Err(SizeError::Comma("1,5G".to_owned())));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Single sign-on: the OpenID Connect provider, and the rules that give its groups rights. It needs feature level 4.
+//! Single sign-on: the OpenID Connect provider, and the rules that give its groups rights.
 //!
 //! A node checks a sign-in with the provider, and proposes only who the person is. The rights come from the rules in the state.
 

@@ -1,4 +1,4 @@
-//! What the replicated state knows of pools and snapshots. All of it needs feature level 2.
+//! What the replicated state knows of pools and snapshots.
 //!
 //! The snapshots themselves are known only to a VM's owner. The state has the schedules and the requests to restore.
 
@@ -40,7 +40,7 @@ pub enum PoolKind {
     /// As qcow2 files in a directory.
     Dir,
     Zfs,
-    /// As images on Ceph. Nodes whose pools have the same id share them. Since feature level 3.
+    /// As images on Ceph. Nodes whose pools have the same id share them.
     Rbd,
 }
 
@@ -196,11 +196,11 @@ pub enum StorageCommand {
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
-    /// Records the present retention rule of some snapshots or backups. Since feature level 3.
+    /// Records the present retention rule of some snapshots or backups.
     Retain(Series, RuleChange),
-    /// A node reports that a disk which was detached from its VM has been deleted or attached. Since feature level 3.
+    /// A node reports that a disk which was detached from its VM has been deleted or attached.
     ForgetDetached(VmId, DataDisk),
-    /// A node reports that it is ahead of the state. Since feature level 3, as those below.
+    /// A node reports that it is ahead of the state.
     ReportAhead(Box<Ahead>),
     /// It no longer is.
     ForgetAhead(VmId),

@@ -43,16 +43,16 @@ pub struct TemplateVersion {
     pub origin: NodeId,
     /// When it was added, in log time. A template's name without a version refers to its newest one.
     pub added_at: Timestamp,
-    /// SHA-512 of the published file. Since feature level 2.
+    /// SHA-512 of the published file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha512: Option<Sha512>,
-    /// What is recorded about the system in the image. Since feature level 2; read it with [`Self::guest`].
+    /// What is recorded about the system in the image. Read it with [`Self::guest`].
     #[serde(default, skip_serializing_if = "GuestSystem::is_unknown")]
     pub system: GuestSystem,
-    /// BLAKE3 of the stored bytes, if the published file was unpacked or converted. Since feature level 2.
+    /// BLAKE3 of the stored bytes, if the published file was unpacked or converted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converted: Option<Blake3>,
-    /// Until then it does not count as unused, because a deleted VM that used it may come back. Since feature level 2.
+    /// Until then it does not count as unused, because a deleted VM that used it may come back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_until: Option<Timestamp>,
     /// The labels of the VM whose disk it is, unless it is shared with everyone. Since feature level 5.

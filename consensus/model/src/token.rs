@@ -46,14 +46,14 @@ pub struct ApiToken {
     /// The VMs that it is limited to. An admin token always includes all VMs.
     #[serde(default, skip_serializing_if = "Scope::is_whole")]
     pub scope: Scope,
-    /// What its holder may use. Since feature level 2, every token with a scope has limits. Tokens from before have
+    /// What its holder may use. Every new token with a scope has limits. Those that waifud 0.1 created have
     /// none: they allow every bridge that nodes offer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<TokenLimits>,
-    /// Set if it comes from a one-time link or from single sign-on. Since feature level 2.
+    /// Set if it comes from a one-time link or from single sign-on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<Session>,
-    /// Who signed in, or created it. Apply fills this in. Since feature level 4.
+    /// Who signed in, or created it. Apply fills this in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<Person>,
     /// The token that created it, then those behind that one which still existed. Apply fills this in. Since feature level 5.

@@ -8,7 +8,6 @@ use crate::{
     ids::{Generation, NodeId, VmId},
     import::Removal,
     labels::Labels,
-    level,
     migration::Moves,
     name::{PoolName, TemplateName, VmName},
     size::ByteSize,
@@ -31,7 +30,7 @@ pub struct Vm {
     pub spec: VmSpec,
     pub desired: Desired,
     pub phase: Phase,
-    /// Its address; unique in the cluster. Before feature level 3, it is always of its owner's subnet.
+    /// Its address; unique in the cluster.
     pub ip: Ipv4Addr,
     /// The MAC of its network card; unique in the cluster.
     pub mac: Mac,
@@ -43,29 +42,29 @@ pub struct Vm {
     pub disk_life: u32,
     /// How often a reboot was requested.
     pub reboots: u32,
-    /// The generation that asked for one boot from the CD, until the guest has started. Since feature level 3.
+    /// The generation that asked for one boot from the CD, until the guest has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cd_boot: Option<Generation>,
     /// How long the guest may take to shut down, in seconds, as given with the last stop or reboot. With none, they
     /// never force it off; with zero, immediately.
     pub grace: Option<u32>,
     /// The log time of the last power command (start, stop, pause, resume or reboot), even if it changed nothing.
-    /// None before feature level 2.
+    /// Every VM in the state has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub power_at: Option<Timestamp>,
     /// While the VM is being deleted: delete its disks immediately instead of keeping them for a while.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub delete_now: bool,
-    /// While the VM is being deleted: what else happens. Since feature level 2.
+    /// While the VM is being deleted: what else happens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removal: Option<Removal>,
-    /// Its restores and recreations. Since feature level 2.
+    /// Its restores and recreations.
     #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
     pub history: DiskHistory,
-    /// Its move to another node. Since feature level 3.
+    /// Its move to another node.
     #[serde(default, skip_serializing_if = "Moves::is_empty")]
     pub moves: Moves,
-    /// The request to delete it later. Since feature level 4.
+    /// The request to delete it later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expiry>,
     /// When it was created, in log time.
@@ -129,9 +128,7 @@ impl Vm {
 
     /// What it takes of its node's capacity.
     pub fn allocation(&self) -> Allocation {
-        // From feature level 2 on, every record has the time of the last power command.
-        let level = if self.power_at.is_some() { level::SECOND } else { level::FIRST };
-        Allocation { replicas: self.replica_nodes(), ..self.spec.allocation(self.desired, level) }
+        Allocation { replicas: self.replica_nodes(), ..self.spec.allocation(self.desired) }
     }
 }
 
@@ -179,13 +176,11 @@ impl VmSpec {
         }
     }
 
-    /// What a VM with this specification takes of its node's capacity, as counted at a feature level. A stopped VM
-    /// keeps its memory and disks, so that it can start again. Its CPUs count only at the first level: if too many CPUs
-    /// are busy, guests are only slower.
-    pub fn allocation(&self, desired: Desired, feature_level: u32) -> Allocation {
-        let takes_cpus = desired != Desired::Stopped || feature_level < level::SECOND;
+    /// What a VM with this specification takes of its node's capacity. A stopped VM keeps its memory and disks, so that it
+    /// can start again. Its CPUs do not count: if too many CPUs are busy, guests are only slower.
+    pub fn allocation(&self, desired: Desired) -> Allocation {
         Allocation {
-            cpus: if takes_cpus { self.cpus } else { 0 },
+            cpus: if desired == Desired::Stopped { 0 } else { self.cpus },
             memory: self.memory_promised(),
             disk: self.allocated_in(&PoolName::default()),
             replicas: [None; 2],
@@ -259,7 +254,7 @@ pub struct ImageRef {
 impl ImageRef {
     const NO_VERSION: Blake3 = Blake3([0; 32]);
 
-    /// What a VM without a template has, such as a copy. Since feature level 2.
+    /// What a VM without a template has, such as a copy.
     pub fn none() -> Self {
         Self { template: TemplateName::none(), version: Self::NO_VERSION }
     }
@@ -288,7 +283,7 @@ pub enum Console {
     SerialReadOnly,
     /// The screen, with keyboard and mouse.
     Screen,
-    /// A command that the guest's agent runs. Since feature level 2, as those below.
+    /// A command that the guest's agent runs.
     Command,
     /// A file that the guest's agent reads.
     FileRead,
@@ -434,11 +429,9 @@ mod tests {
     }
 
     #[test]
-    fn stopped_vm_takes_no_cpus_since_the_second_level() {
+    fn stopped_vm_takes_no_cpus() {
         let mut vm = samples::vm();
         vm.desired = Desired::Stopped;
-        assert_eq!(vm.allocation().cpus, 1);
-        vm.power_at = Some(Timestamp(1));
         let Allocation { cpus, memory, disk, .. } = vm.allocation();
         assert_eq!((cpus, memory, disk), (0, ByteSize::mib(512), ByteSize::gib(10)));
         vm.desired = Desired::Paused;

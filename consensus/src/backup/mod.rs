@@ -78,7 +78,7 @@ pub(crate) fn seal(
     let applied = applied::applied(&reader, &applied::progress(&reader)?)?;
     let mut file = tempfile::tempfile_in(snapshots.dir())?;
     let mut to = BufWriter::new(&file);
-    age::seal(password.as_bytes(), &mut copy.reopen()?, &mut to)?;
+    age::seal(password, &mut copy.reopen()?, &mut to)?;
     to.flush()?;
     drop(to);
     let bytes = file.stream_position()?;
@@ -91,7 +91,7 @@ pub fn unseal(backup: &Path, password: &str, dir: &Path) -> Result<(), UnsealErr
     fs::create_dir_all(dir)?;
     let state = fs::OpenOptions::new().create_new(true).write(true).mode(0o600).open(dir.join("state.db"))?;
     let mut to = BufWriter::new(&state);
-    age::unseal(password.as_bytes(), &mut BufReader::new(File::open(backup)?), &mut to)?;
+    age::unseal(password, &mut BufReader::new(File::open(backup)?), &mut to)?;
     to.flush()?;
     drop(to);
     Ok(state.sync_all()?)

@@ -21,6 +21,8 @@ pub(crate) enum DatabaseError {
     Corrupt(String),
     #[error("a newer waifud wrote it, at feature level {0}")]
     Newer(u32),
+    #[error("waifud 0.3 or older wrote it, and it was not migrated")]
+    Older,
     #[error("the entry at index {index} cannot be applied")]
     Apply { index: u64, source: Box<dyn Error + Send + Sync> },
     #[error("the {name} database takes no more work: {why}")]
@@ -41,7 +43,7 @@ impl DatabaseError {
                 source.sqlite_error_code(),
                 Some(ErrorCode::DiskFull | ErrorCode::SystemIoFailure | ErrorCode::CannotOpen | ErrorCode::ReadOnly)
             ),
-            Self::Corrupt(_) | Self::Newer(_) | Self::Apply { .. } | Self::Stopped { .. } => false,
+            Self::Corrupt(_) | Self::Newer(_) | Self::Older | Self::Apply { .. } | Self::Stopped { .. } => false,
         }
     }
 

@@ -11,6 +11,7 @@ mod error;
 mod leader_activity;
 mod linearize;
 mod metrics;
+mod older_entries;
 mod pending;
 mod propose;
 mod quorum;

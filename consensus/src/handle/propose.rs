@@ -72,7 +72,7 @@ impl Handle {
     /// support them.
     pub fn check_level(&self, needs: u32) -> Result<(), ProposeError> {
         let has = self.applied().borrow().level;
-        if needs > has.max(level::FIRST) { Err(ProposeError::TooEarly { needs, has }) } else { Ok(()) }
+        if needs > has.max(level::BASE) { Err(ProposeError::TooEarly { needs, has }) } else { Ok(()) }
     }
 
     /// Proposes a command to the cluster. Works on every node.

@@ -2,15 +2,14 @@
 //!
 //! This checks whether [`RemoveNode`](waifud_model::command::Command::RemoveNode) may be proposed, and otherwise
 //! names the unreachable nodes that prevent it. The leader moves the votes (`voters`); this module finds the leader
-//! and asks it, from any node. Leaders of earlier versions do not know this request and move the votes only after the
-//! record is gone. Then this node itself checks that enough voters remain.
+//! and asks it, from any node.
 
 use super::{Handle, RemovalError};
 use crate::{
     database::chain,
     raft::wire::{self, ProposalAnswer},
     transport::{RpcKind, TransportError},
-    voters::{self, Obstacle, RemovalAnswer, RemovalRequest},
+    voters::{RemovalAnswer, RemovalRequest},
 };
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
@@ -18,10 +17,6 @@ use waifud_model::{ids::NodeId, reject::Reject};
 
 /// Between attempts; a change of leader ends it early.
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// After so many stream resets in a row, the leader is assumed not to know the request. A single reset may be a
-/// broken connection.
-const RESETS: u32 = 2;
 
 /// The part of a proposal's time limit that the handover may take; the rest is for the command itself.
 const SHARE: (u32, u32) = (4, 5);
@@ -41,7 +36,7 @@ impl Handle {
 
     async fn ask_for_removal(&self, node: NodeId, dry_run: bool, timeout: Duration) -> Result<(), RemovalError> {
         let deadline = Instant::now() + timeout;
-        let (mut hint, mut resets) = (None, 0);
+        let mut hint = None;
         loop {
             if let Some(why) = self.halted() {
                 return Err(RemovalError::Halted(why));
@@ -58,18 +53,8 @@ impl Handle {
             match answer {
                 Ok(RemovalAnswer::Ready) => return Ok(()),
                 Ok(RemovalAnswer::Blocked { silent }) => return Err(RemovalError::Blocked { silent }),
-                Ok(RemovalAnswer::Pending) => {}
+                Ok(RemovalAnswer::Pending) | Err(_) => {}
                 Ok(RemovalAnswer::NotLeader { leader: other }) => hint = other.filter(|other| Some(*other) != leader),
-                Err(TransportError::Broken { .. }) if resets + 1 >= RESETS => {
-                    match self.removal_at_once(node).await? {
-                        None => return Ok(()),
-                        Some(Obstacle::Silent(silent)) => return Err(RemovalError::Blocked { silent }),
-                        // An earlier removal is not finished yet.
-                        Some(Obstacle::Others) => {}
-                    }
-                }
-                Err(TransportError::Broken { .. }) => resets += 1,
-                Err(TransportError::Unreachable { .. } | TransportError::Timeout { .. }) => resets = 0,
             }
             let late = Instant::now() + PAUSE >= deadline;
             if let Some(missing) = self.minority(late) {
@@ -107,14 +92,8 @@ impl Handle {
         })
     }
 
-    /// Checks a removal for leaders that delete the record first.
-    async fn removal_at_once(&self, node: NodeId) -> Result<Option<Obstacle>, RemovalError> {
-        let now = self.inner.voters.situation().await.map_err(|error| RemovalError::Halted(chain(&error)))?;
-        Ok(voters::obstacle_at_once(&now, node))
-    }
-
-    /// On the leader, before a removal goes into the log, because nodes of earlier versions propose it without
-    /// asking. None means that it may proceed.
+    /// On the leader, before a removal goes into the log, because a new leader knows nothing of the handover that
+    /// its predecessor has begun. None means that it may proceed.
     pub(super) async fn before_removal(&self, node: NodeId, force: bool) -> Option<ProposalAnswer> {
         let allowed = self.read(move |view| Ok((view.node(node)?.is_some(), view.try_remove_node(node, force)?))).await;
         // If apply would refuse the command, the votes stay unchanged and apply gives the reason.
@@ -133,7 +112,6 @@ impl Handle {
         }
     }
 
-    /// A text that clients of every version can show.
     async fn refusal(&self, silent: BTreeSet<NodeId>) -> ProposalAnswer {
         let names = self.read(|view| view.nodes()).await.unwrap_or_default();
         let names = names.into_iter().filter(|node| silent.contains(&node.id)).map(|node| node.name.to_string());

@@ -4,6 +4,7 @@ use super::{
     Handle, Inner, StartError,
     leader_activity::LastLeader,
     metrics::Requests,
+    older_entries,
     pending::Pending,
     status::{self, Contact},
 };
@@ -69,6 +70,7 @@ impl Handle {
         let state = AppliedState::open(&config.dir, config.storage, halted.clone())?;
         let snapshots = Snapshots::open(config.dir.join("snapshots"), config.storage)?;
         check_no_gap(&mut log, &state, &snapshots).await?;
+        older_entries::purge(&mut log, &state, &snapshots).await.map_err(|error| StartError::Storage(error.into()))?;
         let next = state.progress().last.next_index();
         recovery::spare_unknown(&mut log, next).await.map_err(|error| StartError::Storage(error.into()))?;
 

@@ -8,6 +8,7 @@
 //! pauses or someone reads. Readers see every applied entry, and only what is committed.
 
 use super::{
+    state_file,
     stored::{self, MembersAt, Position},
     types::{Entry, LogId, Outcome, StoredMembership},
 };
@@ -87,19 +88,14 @@ struct Shared {
 impl AppliedState {
     pub(crate) fn open(dir: &Path, storage: Storage, halted: Halted) -> Result<Self, DatabaseError> {
         let path = dir.join("state.db");
-        let db = state::open(&path).map_err(|error| match error {
-            state::OpenError::Newer { found, .. } => DatabaseError::Newer(found),
-            state::OpenError::Sqlite(_) => DatabaseError::Corrupt(chain(&error)),
-        })?;
+        let db = state_file::open(&path)?;
+        if state::older_level(&db).map_err(DatabaseError::sqlite("read the layout"))?.is_some() {
+            return Err(DatabaseError::Older);
+        }
         if storage == (Storage::Inline { durable: false }) {
             db.pragma_update(None, "synchronous", "OFF").map_err(DatabaseError::sqlite("prepare the state"))?;
         }
-        let verdict: String = db
-            .pragma_query_value(None, "quick_check", |row| row.get(0))
-            .map_err(DatabaseError::sqlite("check the state"))?;
-        if verdict != "ok" {
-            return Err(DatabaseError::Corrupt(format!("state.db: {verdict}")));
-        }
+        state_file::check(&db)?;
         // Raft purges the log up to the last applied entry that it finds here.
         sync_leftovers(&db)?;
         let progress = progress(&db)?;

@@ -13,6 +13,7 @@ pub(crate) mod pulse;
 pub(crate) mod recovery;
 pub(crate) mod retry;
 pub(crate) mod runtime;
+pub(crate) mod state_file;
 pub(crate) mod stored;
 pub(crate) mod types;
 pub(crate) mod wire;

@@ -7,7 +7,7 @@ use crate::log::LogStore;
 use openraft::{EntryPayload, LogIdOptionExt, RaftLogReader, entry::RaftEntry, storage::RaftLogStorage};
 use std::{io, time::Duration};
 use tokio::{sync::watch, time::sleep};
-use waifud_model::command::Command;
+use waifud_model::{command::Command, level};
 
 /// The number of entries to read at once.
 const PIECE: u64 = 256;
@@ -15,7 +15,7 @@ const PIECE: u64 = 256;
 /// How long to wait for another entry that can save the note with it. Writing the note alone costs an fsync.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Postpones entries of a newer build until after the start. This node cannot apply them and halts there, but a
+/// Postpones entries of another build until after the start. This node cannot apply them and halts there, but a
 /// running node can still report that, serve its guests and stop them. `start` is the first entry that is not
 /// applied.
 pub(crate) async fn spare_unknown(log: &mut LogStore, mut start: u64) -> io::Result<()> {
@@ -39,9 +39,11 @@ pub(crate) async fn spare_unknown(log: &mut LogStore, mut start: u64) -> io::Res
 
 fn is_known(entry: &Entry) -> bool {
     match &entry.payload {
-        EntryPayload::Normal(logged) => {
-            logged.decode().is_ok_and(|envelope| !matches!(envelope.command, Command::RaiseFeatureLevel(_)))
-        }
+        EntryPayload::Normal(logged) => logged.decode().is_ok_and(|envelope| match envelope.command {
+            Command::InitCluster(init) => (level::BASE..=level::NEWEST).contains(&init.level),
+            Command::RaiseFeatureLevel(_) => false,
+            _ => true,
+        }),
         _ => true,
     }
 }

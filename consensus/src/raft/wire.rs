@@ -76,7 +76,7 @@ pub struct Proposal {
     pub actor: Actor,
     pub command: Command,
     /// The id of the client's request in the logs of the nodes that it passes through. It is not written into the
-    /// cluster's log. Older nodes that do not know this field drop it.
+    /// cluster's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
 }

@@ -3,6 +3,7 @@
 use crate::{
     database::DatabaseError,
     raft::{applied, types::SnapshotMeta},
+    state,
 };
 use rusqlite::{Connection, OpenFlags};
 use std::{
@@ -26,15 +27,18 @@ struct Inner {
     meta: SnapshotMeta,
     digest: Blake3,
     bytes: u64,
+    layout: u32,
     retired: AtomicBool,
 }
 
 impl SnapshotFile {
     pub(super) fn open(path: PathBuf, digest: Blake3) -> Result<Self, DatabaseError> {
         let bytes = fs::metadata(&path).map_err(DatabaseError::io("look at a snapshot"))?.len();
-        let progress = applied::progress(&read_only(&path)?)?;
+        let db = read_only(&path)?;
+        let progress = applied::progress(&db)?;
+        let layout = state::layout(&db).map_err(DatabaseError::sqlite("read the layout of a snapshot"))?;
         let meta = SnapshotMeta { last_log_id: progress.last, last_membership: progress.membership };
-        Ok(Self(Arc::new(Inner { path, meta, digest, bytes, retired: AtomicBool::new(false) })))
+        Ok(Self(Arc::new(Inner { path, meta, digest, bytes, layout, retired: AtomicBool::new(false) })))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -53,6 +57,11 @@ impl SnapshotFile {
 
     pub(crate) fn bytes(&self) -> u64 {
         self.0.bytes
+    }
+
+    /// The feature level whose tables it has.
+    pub(crate) fn layout(&self) -> u32 {
+        self.0.layout
     }
 
     /// Checks that the content has not changed.

@@ -1,9 +1,13 @@
 //! Installs a snapshot: replaces all tables of the state in one transaction.
 
 use super::file::immutable_uri;
-use crate::{database::DatabaseError, state::known_layout};
+use crate::{
+    database::DatabaseError,
+    state::{Halt, known_layout},
+};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use std::path::Path;
+use waifud_model::level;
 
 /// Replaces everything in `db` with the content of the file. Readers see either the old or the new state, never a
 /// mixture.
@@ -26,6 +30,9 @@ fn replace(db: &mut Connection) -> Result<(), DatabaseError> {
     let tx = db.transaction_with_behavior(TransactionBehavior::Immediate).map_err(failed())?;
     let layout = tx.query_row("PRAGMA incoming.user_version", [], |row| row.get(0)).map_err(failed())?;
     known_layout(layout).map_err(|error| DatabaseError::Corrupt(error.to_string()))?;
+    if layout < level::BASE {
+        return Err(DatabaseError::Apply { index: 0, source: Halt::OlderLog.into() });
+    }
     copy(&tx).map_err(failed())?;
     // A snapshot is taken between commands, when all references are valid. Dangling references mean that it is
     // damaged.

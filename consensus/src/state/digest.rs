@@ -1,59 +1,56 @@
 //! The state digest: equal logs give equal digests, regardless of the layout of the database files.
 
-use super::{read::ReadError, view::View};
+use super::read::ReadError;
 use rusqlite::{Connection, types::ValueRef};
-use waifud_model::{digest::Blake3, level};
+use waifud_model::digest::Blake3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Table {
     pub name: &'static str,
     /// The columns of its key, as written in `ORDER BY`.
     pub key: &'static str,
-    /// The feature level that creates it.
-    pub since: u32,
 }
 
 /// All replicated tables, referenced ones first. `raft` is not one of them, because it belongs to this node only.
 pub const TABLES: [Table; 31] = [
-    Table { name: "clock", key: "one", since: level::FIRST },
-    Table { name: "cluster", key: "one", since: level::FIRST },
-    Table { name: "nodes", key: "id", since: level::FIRST },
-    Table { name: "net_peers", key: "name", since: level::FIRST },
-    Table { name: "cloud_defaults", key: "one", since: level::FIRST },
-    Table { name: "template_versions", key: "template, version", since: level::FIRST },
-    Table { name: "vms", key: "id", since: level::FIRST },
-    Table { name: "join_tokens", key: "id", since: level::FIRST },
-    Table { name: "api_tokens", key: "id", since: level::FIRST },
-    Table { name: "events", key: "place", since: level::FIRST },
-    Table { name: "requests", key: "origin, number", since: level::FIRST },
-    Table { name: "https_cas", key: "number", since: level::SECOND },
-    Table { name: "template_settings", key: "name", since: level::SECOND },
-    Table { name: "claims", key: "name", since: level::SECOND },
-    Table { name: "catalog", key: "name", since: level::SECOND },
-    Table { name: "schedules", key: "name", since: level::SECOND },
-    Table { name: "backup_targets", key: "name", since: level::SECOND },
-    Table { name: "backup_schedules", key: "name", since: level::SECOND },
-    Table { name: "backup_failures", key: "name", since: level::SECOND },
-    Table { name: "notify", key: "name", since: level::SECOND },
-    Table { name: "backups", key: "id", since: level::SECOND },
-    Table { name: "retentions", key: "name", since: level::THIRD },
-    Table { name: "ahead", key: "name", since: level::THIRD },
-    Table { name: "orphans", key: "name", since: level::THIRD },
-    Table { name: "lineage", key: "name", since: level::THIRD },
-    Table { name: "alerts", key: "name", since: level::THIRD },
-    Table { name: "forwards", key: "name", since: level::FOURTH },
-    Table { name: "net_rules", key: "name", since: level::FOURTH },
-    Table { name: "reboot", key: "name", since: level::FOURTH },
-    Table { name: "settings", key: "name", since: level::FOURTH },
-    Table { name: "sso", key: "name", since: level::FOURTH },
+    Table { name: "clock", key: "one" },
+    Table { name: "cluster", key: "one" },
+    Table { name: "nodes", key: "id" },
+    Table { name: "net_peers", key: "name" },
+    Table { name: "cloud_defaults", key: "one" },
+    Table { name: "template_versions", key: "template, version" },
+    Table { name: "vms", key: "id" },
+    Table { name: "join_tokens", key: "id" },
+    Table { name: "api_tokens", key: "id" },
+    Table { name: "events", key: "place" },
+    Table { name: "requests", key: "origin, number" },
+    Table { name: "https_cas", key: "number" },
+    Table { name: "template_settings", key: "name" },
+    Table { name: "claims", key: "name" },
+    Table { name: "catalog", key: "name" },
+    Table { name: "schedules", key: "name" },
+    Table { name: "backup_targets", key: "name" },
+    Table { name: "backup_schedules", key: "name" },
+    Table { name: "backup_failures", key: "name" },
+    Table { name: "notify", key: "name" },
+    Table { name: "backups", key: "id" },
+    Table { name: "retentions", key: "name" },
+    Table { name: "ahead", key: "name" },
+    Table { name: "orphans", key: "name" },
+    Table { name: "lineage", key: "name" },
+    Table { name: "alerts", key: "name" },
+    Table { name: "forwards", key: "name" },
+    Table { name: "net_rules", key: "name" },
+    Table { name: "reboot", key: "name" },
+    Table { name: "settings", key: "name" },
+    Table { name: "sso", key: "name" },
 ];
 
 /// BLAKE3 over all rows in key order. Everything of variable length is preceded by its length, so that different
 /// states always give different input.
 pub(super) fn digest(db: &Connection) -> Result<Blake3, ReadError> {
     let mut hasher = blake3::Hasher::new_derive_key("waifud 2025 state digest 1");
-    let level = View::new(db).level()?.max(level::FIRST);
-    for table in TABLES.into_iter().filter(|table| table.since <= level) {
+    for table in TABLES {
         let mut statement = db.prepare_cached(&format!("SELECT * FROM {} ORDER BY {}", table.name, table.key))?;
         bytes(&mut hasher, table.name.as_bytes());
         let columns = statement.column_count();

@@ -1,12 +1,13 @@
-//! Opens `state.db`, creates its tables and configures its connections. It must not read any rows.
+//! Opens `state.db`, creates its tables and configures its connections.
 
+use super::migrate;
 use rusqlite::{Connection, OpenFlags, TransactionBehavior, config::DbConfig};
 use std::{path::Path, time::Duration};
 use waifud_model::level;
 
 /// The newest table layout that this build supports; stored in SQLite's `user_version`. The layout of a file is the
-/// cluster's feature level: the tables change when that is raised, never when the file is opened. Older builds then
-/// refuse the file.
+/// cluster's feature level: the tables of a cluster change when that is raised, never when the file is opened. Older
+/// builds then refuse the file.
 const LAYOUT: u32 = level::NEWEST;
 
 /// Keeps all statements of apply and of [`View`](super::View) prepared. With SQLite's default of 16 they would keep
@@ -80,11 +81,9 @@ fn configure(db: &Connection) -> Result<(), OpenError> {
 
 fn create(db: &mut Connection) -> Result<(), OpenError> {
     let tx = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    let found = tx.pragma_query_value(None, "user_version", |row| row.get(0))?;
-    known(found)?;
-    if found == 0 {
-        tx.execute_batch(include_str!("schema.sql"))?;
-        set_layout(&tx, level::FIRST)?;
+    known(layout(&tx)?)?;
+    if migrate::older_level(&tx)?.is_none() {
+        migrate::add_tables(&tx)?;
     }
     tx.commit()?;
     Ok(())
@@ -93,6 +92,11 @@ fn create(db: &mut Connection) -> Result<(), OpenError> {
 /// Refuses tables that a newer build has created.
 pub(crate) fn known(found: u32) -> Result<(), OpenError> {
     if found > LAYOUT { Err(OpenError::Newer { found, known: LAYOUT }) } else { Ok(()) }
+}
+
+/// The feature level whose tables the file has; zero for a new file.
+pub(crate) fn layout(db: &Connection) -> rusqlite::Result<u32> {
+    db.pragma_query_value(None, "user_version", |row| row.get(0))
 }
 
 /// Records that the tables have the layout of this feature level.

@@ -1,4 +1,4 @@
--- The applied state: feature level 1. Frozen with the first release; later levels add to it by a replicated command.
+-- The applied state: feature level 1. Frozen with the first release; the other schema files add to it.
 --
 -- All tables but `raft` are the replicated state: equal logs give equal rows. Nothing may depend on the order in which
 -- SQLite finds them, so every query orders and no rowid has a meaning of its own.

@@ -1,4 +1,4 @@
--- What feature level 2 adds to the tables. Run by the command that raises the level.
+-- What feature level 2 adds to the tables.
 
 -- The CAs for HTTPS. The first one signs the nodes' certificates; the second one, if there is one, will replace it.
 CREATE TABLE https_cas (

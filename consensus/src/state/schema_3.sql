@@ -1,4 +1,4 @@
--- What feature level 3 adds to the tables. Run by the command that raises the level.
+-- What feature level 3 adds to the tables.
 
 -- The last retention rules, by VM and target.
 CREATE TABLE retentions (

@@ -1,4 +1,4 @@
--- What feature level 4 adds to the tables. Run by the command that raises the level.
+-- What feature level 4 adds to the tables.
 
 -- The forwards, by the address and ports that they open.
 CREATE TABLE forwards (

@@ -21,6 +21,13 @@ pub enum Halt {
         /// The highest level that this build supports.
         known: u32,
     },
+    #[error(
+        "the cluster's log begins with changes that only waifud 0.4 can apply. Upgrade waifud on all nodes, and then here: \
+         systemctl stop waifud; waifud rejoin; systemctl start waifud"
+    )]
+    OlderLog,
+    #[error("the older state could not be migrated")]
+    Migration(#[source] Box<Reject>),
     #[error("{0} is not an index of the log")]
     Index(u64),
 }

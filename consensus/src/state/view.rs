@@ -33,7 +33,6 @@ use waifud_model::{
     event::{Event, EventPosition, SubjectKind},
     forward::Forward,
     ids::{Generation, NodeId, TokenId, VmId},
-    level,
     mesh::NetPeer,
     name::{DiskName, NodeName, PeerName, VmName},
     node::Node,
@@ -67,12 +66,7 @@ impl<'a> View<'a> {
     /// The CAs for HTTPS: the one in use, then the one that will replace it, if there is one. Empty before the cluster
     /// is initialised.
     pub fn https_cas(&self) -> Result<Vec<CertificateAuthority>, ReadError> {
-        if self.level()? >= level::SECOND {
-            let sql = format!("SELECT {} FROM https_cas ORDER BY number", https_ca::COLUMNS);
-            return self.many(&sql, [], https_ca::read);
-        }
-        let of_nodes = self.cluster()?.map(|info| CertificateAuthority { certificate: info.ca_cert, key: info.ca_key });
-        Ok(of_nodes.into_iter().collect())
+        self.many(&format!("SELECT {} FROM https_cas ORDER BY number", https_ca::COLUMNS), [], https_ca::read)
     }
 
     /// The cluster's feature level; zero before it is initialised.

@@ -9,7 +9,7 @@ mod plan;
 mod removal;
 mod task;
 
-pub use plan::{Obstacle, Situation, Step, obstacle, obstacle_at_once, plan, target};
+pub use plan::{Obstacle, Situation, Step, obstacle, plan, target};
 pub(crate) use removal::{RemovalAnswer, RemovalRequest};
 pub(crate) use task::run;
 

@@ -189,21 +189,5 @@ pub fn obstacle(now: &Situation, node: NodeId) -> Option<Obstacle> {
     (alive * 2 <= voters.len()).then(|| Obstacle::Silent(&staying - &now.alive))
 }
 
-/// The same check for leaders of a version that cannot move the vote first. There the removal takes the vote away at
-/// once, so a majority of the current voters must be alive without the node.
-pub fn obstacle_at_once(now: &Situation, node: NodeId) -> Option<Obstacle> {
-    // A node that is the only voter can still reach the others while it leaves, because their endpoints stay open for
-    // Raft.
-    if !now.voters.contains(&node) || now.voters.len() == 1 {
-        return obstacle(now, node);
-    }
-    // An earlier removal is not finished yet.
-    if now.unfinished || !now.voters.is_subset(&now.members) {
-        return Some(Obstacle::Others);
-    }
-    let alive = now.voters.intersection(&now.alive).filter(|voter| **voter != node).count();
-    (alive * 2 <= now.voters.len()).then(|| Obstacle::Silent(&now.members - &now.alive))
-}
-
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 
 use super::{
     Voters,
-    plan::{Obstacle, Situation, obstacle},
+    plan::{Obstacle, obstacle},
     task::{self, ObserveError},
 };
 use crate::raft::types::Types;
@@ -112,12 +112,6 @@ impl Voters {
             });
         }
         Ok(if votes(metrics, node) { Handover::Moving } else { Handover::Done })
-    }
-
-    /// The situation as this node knows it, even if it does not lead.
-    pub(crate) async fn situation(&self) -> Result<Situation, ObserveError> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        Ok(self.observe(&metrics, &task::members(&self.state).await?))
     }
 }
 

@@ -51,7 +51,7 @@ fn new_node(n: u64) -> NewNode {
 }
 
 /// The first command, from node 1.
-pub(crate) fn init() -> Proposal {
+pub(crate) fn init(level: u32) -> Proposal {
     let command = Command::InitCluster(Box::new(InitCluster {
         cluster: ClusterId::from_random([1; 16]),
         ca_cert: b"certificate".to_vec(),
@@ -59,6 +59,7 @@ pub(crate) fn init() -> Proposal {
         cidr: "10.77.0.0/16".parse().unwrap(),
         subnet_prefix: 24,
         node: new_node(1),
+        level,
     }));
     proposal("init", command)
 }

@@ -1,7 +1,7 @@
 //! A cluster of nodes in one process, with a simulated network that can lose, delay and block messages.
 
 use crate::{
-    commands::{add_node, id, init, join_token, raise_level},
+    commands::{add_node, id, init, join_token},
     latency::Latencies,
 };
 use bytes::Bytes;
@@ -42,8 +42,6 @@ struct Shared {
     joined: BTreeMap<NodeId, u64>,
     /// Each node's own node table, and the index at which it was read.
     tables: BTreeMap<NodeId, (u64, BTreeSet<NodeId>)>,
-    /// Nodes that cannot hand over a vote before a removal, as in earlier versions.
-    dated: BTreeSet<NodeId>,
     /// A random generator for each direction. tokio wakes tasks that wait for the same value in varying order, so
     /// with a shared generator the result would depend on which of two followers gets its entries first.
     dice: BTreeMap<(NodeId, NodeId), u64>,
@@ -117,9 +115,6 @@ impl Transport for Line {
             sleep(LATENCY).await;
             let Some(peer) = self.net.reach(self.from, to)? else { return std::future::pending().await };
             self.net.admit(self.from, to).await?;
-            if kind == RpcKind::RemoveVote && self.net.0.lock().unwrap().dated.contains(&to) {
-                return Err(TransportError::Broken { node: to, why: "the stream was reset".into() });
-            }
             let answer = peer.serve_call(self.from, kind, body).await;
             sleep(LATENCY).await;
             if self.net.reach(to, self.from)?.is_none() {
@@ -146,6 +141,7 @@ pub(crate) struct Cluster {
     snapshot: SnapshotRule,
     timing: Timing,
     voters: VoterRule,
+    level: u32,
     dirs: BTreeMap<u64, TempDir>,
     handles: BTreeMap<u64, Handle>,
     liveness: BTreeMap<u64, watch::Sender<Liveness>>,
@@ -162,6 +158,7 @@ impl Cluster {
             snapshot: SnapshotRule::default(),
             timing: Timing::default(),
             voters: VoterRule::default(),
+            level: level::NEWEST,
             dirs: BTreeMap::new(),
             handles: BTreeMap::new(),
             liveness: BTreeMap::new(),
@@ -182,6 +179,12 @@ impl Cluster {
         self
     }
 
+    /// Only for tests of the upgrade from 0.4.
+    pub(crate) fn before_upgrade(mut self) -> Self {
+        self.level = level::BASE;
+        self
+    }
+
     /// Allows long answer times, because the machine that runs the tests may be busy.
     pub(crate) fn patient(mut self) -> Self {
         self.timing.answer_within = TIMEOUT;
@@ -197,10 +200,7 @@ impl Cluster {
     pub(crate) async fn grown(mut self, count: u64) -> Self {
         self.start(1).await;
         self.node(1).bootstrap().await.unwrap();
-        self.propose(1, init()).await.unwrap();
-        for level in level::SECOND..=level::NEWEST {
-            self.node(1).propose(raise_level(level)).await.unwrap();
-        }
+        self.propose(1, init(self.level)).await.unwrap();
         self.propose(1, join_token()).await.unwrap();
         for n in 2..=count {
             self.join(n).await;
@@ -292,11 +292,6 @@ impl Cluster {
         let mut shared = self.net.0.lock().unwrap();
         shared.cut.remove(&id(n));
         shared.deaf.remove(&id(n));
-    }
-
-    /// Makes a node handle removals like an earlier version.
-    pub(crate) fn mark_outdated(&self, n: u64) {
-        self.net.0.lock().unwrap().dated.insert(id(n));
     }
 
     /// Loses this many of 1000 messages.

@@ -15,4 +15,5 @@ mod slow_disk;
 mod slow_line;
 mod slow_metrics;
 mod storage;
+mod upgrade;
 mod writes;

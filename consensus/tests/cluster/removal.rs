@@ -6,8 +6,7 @@ use crate::{
     harness::{Cluster, TIMEOUT},
 };
 use futures::future::join_all;
-use std::{collections::BTreeSet, time::Duration};
-use tokio::time::sleep;
+use std::collections::BTreeSet;
 use waifud_consensus::{ProposeError, RemovalError};
 use waifud_model::reject::Reject;
 
@@ -51,7 +50,7 @@ async fn only_voter_of_two_can_be_removed() {
     }
 }
 
-/// A node of an earlier version proposes the removal without preparing it.
+/// As after a change of the leader, which knows nothing of a preparation.
 #[tokio::test(start_paused = true)]
 async fn removal_without_preparation_moves_the_vote() {
     let cluster = Cluster::simulated().grown(2).await;
@@ -104,7 +103,7 @@ async fn removal_that_breaks_quorum_names_silent_nodes() {
     assert_eq!(cluster.node(at).prepare_removal(id(2), TIMEOUT).await, Err(silent));
     let refused = cluster.propose(at, remove_node(2)).await;
     let Err(ProposeError::Rejected { reject: Reject::BadSpec { why, .. }, .. }) = refused else {
-        panic!("an earlier version must be refused too: {refused:?}")
+        panic!("the proposal must be refused too: {refused:?}")
     };
     assert!(why.contains("node4, node5"), "{why}");
     remove(&cluster, at, 4).await.unwrap();
@@ -122,20 +121,4 @@ async fn interrupted_removal_returns_the_vote() {
     cluster.node(leader).prepare_removal(id(node), TIMEOUT).await.unwrap();
     assert!(!cluster.node(leader).status().borrow().voters.contains(&id(node)));
     cluster.until(leader, "three voters", |status| status.voters.len() == 3 && !status.membership_changing).await;
-}
-
-/// Such a leader would disconnect the removed node before the votes are moved.
-#[tokio::test(start_paused = true)]
-async fn removal_by_older_leader_keeps_quorum() {
-    let mut cluster = Cluster::simulated().grown(3).await;
-    let leader = cluster.leader().await;
-    let others: Vec<u64> = (1..=3).filter(|n| *n != leader).collect();
-    cluster.mark_outdated(leader);
-    cluster.node(others[0]).check_removal(id(others[1]), TIMEOUT).await.unwrap();
-    cluster.kill(others[1]).await;
-    cluster.declare_dead(others[1]);
-    sleep(Duration::from_secs(1)).await;
-    let blocked = cluster.node(others[0]).check_removal(id(others[0]), TIMEOUT).await;
-    assert_eq!(blocked, Err(RemovalError::Blocked { silent: BTreeSet::from([id(others[1])]) }));
-    cluster.node(others[0]).check_removal(id(others[1]), TIMEOUT).await.unwrap();
 }

@@ -8,7 +8,7 @@ use std::{fs, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use waifud_consensus::{Handle, Liveness, Role, RpcKind, StartError, Storage, Transport, TransportError};
 
-async fn writes(cluster: &Cluster, range: std::ops::Range<u64>) {
+pub(crate) async fn writes(cluster: &Cluster, range: std::ops::Range<u64>) {
     let at = cluster.leader().await;
     for n in range {
         cluster.propose(at, write(n)).await.unwrap();
@@ -124,7 +124,7 @@ impl Transport for Nowhere {
     }
 }
 
-async fn try_start(cluster: &mut Cluster) -> Result<Handle, StartError> {
+pub(crate) async fn try_start(cluster: &mut Cluster) -> Result<Handle, StartError> {
     let (_, liveness) = watch::channel(Liveness::default());
     Handle::start(cluster.config(1), Arc::new(Nowhere), liveness).await
 }

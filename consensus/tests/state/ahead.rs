@@ -27,7 +27,7 @@ fn record(bench: &Bench, n: u8) -> Vm {
     bench.view().vm(vm_id(n)).unwrap().unwrap()
 }
 
-/// Gives each table of the third level a row. VM 0 must have a schedule of backups into `nas`.
+/// Gives the tables `retentions`, `ahead`, `orphans` and `lineage` a row. VM 0 must have a schedule of backups into `nas`.
 pub(crate) fn fill_tables(bench: &mut Bench) {
     by_owner(bench, Command::Backup(BackupCommand::BeginHistory(7, START)));
     let series = Series { vm: Some(vm_id(0)), target: "nas".parse().ok() };

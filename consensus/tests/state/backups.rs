@@ -14,6 +14,7 @@ use waifud_model::{
     ids::Generation,
     invariant,
     labels::LabelPatch,
+    level,
     name::TargetName,
     size::ByteSize,
     storage::{DiskHistory, Identity, Lead, RuleChange, ScheduleTarget, Series, StorageCommand},
@@ -300,7 +301,7 @@ fn backup_is_not_restored_over_another_guest() {
 }
 
 #[test]
-fn commands_of_the_third_level_keep_their_bytes() {
+fn further_commands_keep_their_bytes() {
     let mut bench = bench();
     bench.done(Command::Backup(schedule()));
     let disk = DataDisk { name: "data".parse().unwrap(), slot: 0, size: ByteSize::gib(1), born: Generation::FIRST };
@@ -333,9 +334,9 @@ fn commands_of_the_third_level_keep_their_bytes() {
         },
         Command::RebootVm { vm: vm_id(0), grace: None, expect: None, from_cd: true },
     ];
-    assert!(commands.iter().all(|command| command.level() == 3));
+    assert!(commands.iter().all(|command| command.level() == level::BASE));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");
-    expect_test::expect_file!["golden/third.txt"].assert_eq(&lines.concat());
+    expect_test::expect_file!["golden/further.txt"].assert_eq(&lines.concat());
 }
 
 #[test]
@@ -343,7 +344,7 @@ fn commands_of_the_fifth_level_keep_their_bytes() {
     let change = Box::new(VmChange { backup_without: "media".parse().ok(), ..VmChange::default() });
     let commands =
         [Command::Backup(BackupCommand::Requested(id(1))), Command::ChangeVm { vm: vm_id(0), change, expect: None }];
-    assert!(commands.iter().all(|command| command.level() == 5));
+    assert!(commands.iter().all(|command| command.level() == level::FIFTH));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");
     expect_test::expect_file!["golden/fifth-backups.txt"].assert_eq(&lines.concat());
 }

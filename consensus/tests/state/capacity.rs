@@ -1,10 +1,9 @@
-//! Tests of what VMs take of their node's capacity, which the second feature level counts in another way.
+//! Tests of what VMs take of their node's capacity.
 
 use crate::fixture::*;
 use waifud_model::{
     command::{Actor, Command, CreateVm},
     event::EventKind,
-    level,
     placement::Reserved,
     size::ByteSize,
     vm::{Desired, VmSpec},
@@ -24,14 +23,11 @@ fn reserved(bench: &Bench) -> Reserved {
 }
 
 #[test]
-fn cpus_of_stopped_vms_do_not_count_since_the_second_level() {
-    let mut bench = Bench::before_upgrade(1, level::FIRST);
+fn cpus_of_stopped_vms_do_not_count() {
+    let mut bench = Bench::cluster(1);
     let off = |n| sized(n, Desired::Stopped, 4, ByteSize::mib(64));
-    (1..=4).for_each(|n| drop(bench.done(off(n))));
-    assert!(bench.refused(off(5)).contains("has 0 of CPUs left"));
-    bench.raise_level(level::NEWEST);
+    (1..=5).for_each(|n| drop(bench.done(off(n))));
     assert_eq!(reserved(&bench).cpus, 0);
-    bench.done(off(5));
     // A VM that exists can always be started.
     (1..=5).for_each(|n| drop(bench.done(power(n, Desired::Running))));
     assert_eq!(reserved(&bench).cpus, 20);
@@ -48,12 +44,8 @@ fn cpus_of_stopped_vms_do_not_count_since_the_second_level() {
 }
 
 #[test]
-fn memory_of_qemu_counts_since_the_second_level() {
+fn memory_of_qemu_counts() {
     let all = ByteSize::gib(8);
-    let mut bench = Bench::before_upgrade(1, level::FIRST);
-    bench.done(sized(1, Desired::Running, 1, all));
-    assert_eq!(reserved(&bench).memory, all);
-
     let mut bench = Bench::cluster(1);
     let refusal = bench.refused(sized(1, Desired::Running, 1, all));
     assert_eq!(refusal, "node 0000000000000001 has 8506048512 of memory left to promise, 8589934592 are wanted");

@@ -4,6 +4,7 @@ use crate::fixture::*;
 use std::time::Instant;
 use waifud_model::{
     command::{Actor, Command},
+    level,
     time::Timestamp,
     vm::Desired,
 };
@@ -20,7 +21,7 @@ const COMMANDS: u32 = 5_000;
 fn measure_cost_of_a_command() {
     let dir = tempfile::tempdir().unwrap();
     let mut bench = Bench::on(&dir.path().join("state.db"));
-    founding(1).into_iter().for_each(|command| drop(bench.done(command)));
+    founding(1, level::NEWEST).into_iter().for_each(|command| drop(bench.done(command)));
     (0..5).for_each(|n| drop(bench.done(create(n, 0))));
     // A current time, so that the age limit for events is checked too.
     bench.at = Timestamp(1_760_000_000_000);

@@ -54,7 +54,6 @@ pub(crate) fn one_of_each() -> Vec<Command> {
 #[test]
 fn only_the_first_of_two_nodes_takes_over() {
     let mut bench = on_ceph(3);
-    assert_eq!(one_of_each().iter().map(Command::level).collect::<Vec<_>>(), [3; 3]);
     assert!(bench.refused(Command::RemoveNode { node: node_id(0), force: true }).contains("failover --from-node"));
     bench.done(begin(2, Mode::Restart));
     let before = record(&bench);

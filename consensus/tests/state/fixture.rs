@@ -81,7 +81,7 @@ pub(crate) fn new_node(n: u8) -> NewNode {
 }
 
 /// A cluster with space for four nodes with thirteen guests each.
-pub(crate) fn init() -> Command {
+pub(crate) fn init(level: u32) -> Command {
     Command::InitCluster(Box::new(InitCluster {
         cluster: ClusterId::from_random([1; 16]),
         ca_cert: b"certificate".to_vec(),
@@ -89,6 +89,7 @@ pub(crate) fn init() -> Command {
         cidr: "10.77.0.0/26".parse().unwrap(),
         subnet_prefix: 28,
         node: new_node(0),
+        level,
     }))
 }
 
@@ -304,18 +305,10 @@ impl Bench {
     /// The same at an older feature level. Only for tests of what an upgrade changes.
     pub(crate) fn before_upgrade(nodes: u8, level: u32) -> Self {
         let mut bench = Self::empty();
-        for command in founding(nodes) {
+        for command in founding(nodes, level) {
             bench.done(command);
         }
-        bench.raise_level(level);
         bench
-    }
-
-    pub(crate) fn raise_level(&mut self, wanted: u32) {
-        let current = self.view().cluster().unwrap().unwrap().feature_level;
-        for level in current + 1..=wanted {
-            self.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(level)).unwrap();
-        }
     }
 
     pub(crate) fn view(&self) -> state::View<'_> {
@@ -352,8 +345,8 @@ impl Bench {
 }
 
 /// The first commands of [`Bench::cluster`].
-pub(crate) fn founding(nodes: u8) -> Vec<Command> {
-    let mut commands = vec![init()];
+pub(crate) fn founding(nodes: u8, level: u32) -> Vec<Command> {
+    let mut commands = vec![init(level)];
     commands.push(Command::CreateJoinToken(JoinToken {
         uses_left: 10,
         expires_at: Timestamp(START.0 + 1000 * HOUR),

@@ -194,7 +194,7 @@ fn forwards_go_and_come_back_with_their_vm() {
     let Reply::Vm(deleted) = bench.done(deletion).reply else { panic!("no VM") };
     bench.by(Actor::Node(node_id(0)), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
     let comeback = Command::CreateVm(bench.view().comeback(*deleted).unwrap().into());
-    assert_eq!(comeback.level(), level::FOURTH);
+    assert_eq!(comeback.level(), level::BASE);
     bench.done(comeback);
     has(&bench, &["0 80", "1 81", "0 192.168.1.50"]);
 
@@ -226,7 +226,7 @@ fn forward_needs_the_clusters_card() {
     let mut create = vm(2, 1);
     create.spec.cloud_init = Default::default();
     create.spec.hardware.cluster_card = false;
-    assert_eq!(Command::CreateVm(create.clone().into()).level(), level::FOURTH);
+    assert_eq!(Command::CreateVm(create.clone().into()).level(), level::BASE);
     let mut for_ec2 = create.clone();
     for_ec2.spec.cloud_init.datasource = waifud_model::cloud_init::Datasource::Ec2;
     let change = Box::new(VmChange { cluster_card: Some(false), ..VmChange::default() });

@@ -126,8 +126,6 @@ fn commands_show_the_role_of_their_author() {
 fn events_of_people_and_nodes_have_separate_limits() {
     let mut bench = Bench::cluster(1);
     bench.done(create(1, 0));
-    // The upgrades of a new cluster are events of its node.
-    bench.tamper("DELETE FROM events WHERE person = 0");
     let people = count(&bench, true);
     let crash = || Command::ReportVmEvents(vec![report(1, EventKind::Crashed, 1, false)]);
     bench.by(Actor::Node(node_id(0)), crash()).unwrap();

@@ -193,7 +193,7 @@ fn disk_that_a_restore_detaches_counts_until_it_is_gone() {
 }
 
 #[test]
-fn from_level_4_a_scope_only_tightens_rates() {
+fn scope_only_tightens_rates() {
     let rates: [fn(u32) -> VmChange; 3] = [
         |most| VmChange { disk_iops: Some(most * 100), ..VmChange::default() },
         |most| VmChange { disk_rate: Some(OptionalSize::new(ByteSize::mib(most.into()))), ..VmChange::default() },

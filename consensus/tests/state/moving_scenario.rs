@@ -46,10 +46,7 @@ impl Dice {
 
 /// VMs 2 and 3 are on Ceph. VMs 1 and 3 fail over by themselves, and the first of them has a replica.
 fn beginning() -> Vec<(Actor, Command)> {
-    let mut all: Vec<_> = founding(3).into_iter().map(|command| (local(), command)).collect();
-    all.extend(
-        (level::SECOND..=level::NEWEST).map(|level| (Actor::Node(node_id(0)), Command::RaiseFeatureLevel(level))),
-    );
+    let mut all: Vec<_> = founding(3, level::NEWEST).into_iter().map(|command| (local(), command)).collect();
     all.extend((0..3).map(|node| (Actor::Node(node_id(node)), set_pools(node, "1"))));
     for number in 0..4 {
         let mut new = vm(number, number % 3);

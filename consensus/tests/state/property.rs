@@ -57,12 +57,7 @@ fn compare(log: &[Envelope]) -> Result<(Vec<Outcome>, Blake3), TestCaseError> {
         prop_assert_eq!(invariant::check(&whole), []);
         given_up(bench.view(), &whole, &mut disks, matches!(envelope.command, Command::Storage(_)))?;
         let overbooked = invariant::overbooked(&whole);
-        // Stopped VMs can always be started, so that too many CPUs may be allocated once their CPUs do not count.
-        let blameless = |v: &Violation| match v {
-            Violation::Overbooked { resource: "CPUs", .. } if model.is_second_level() => true,
-            Violation::Overbooked { node, .. } => model.shrunk.contains(node),
-            _ => false,
-        };
+        let blameless = |v: &Violation| matches!(v, Violation::Overbooked { node, .. } if model.shrunk.contains(node));
         prop_assert!(overbooked.iter().all(blameless), "{:?}", overbooked);
         outcomes.push(outcome);
     }
@@ -127,9 +122,9 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
         let held = model.held_on(node.id);
         let replicas = model.state.vms.values().filter(|vm| vm.has_replica_on(node.id)).count();
         prop_assert_eq!(reserved.vms as usize, held.len() - replicas);
-        let counted = held.iter().filter(|(_, desired)| !model.is_second_level() || *desired != Desired::Stopped);
+        let counted = held.iter().filter(|(_, desired)| *desired != Desired::Stopped);
         prop_assert_eq!(reserved.cpus, counted.map(|(vm, _)| u64::from(vm.spec.cpus)).sum::<u64>());
-        let qemu = ByteSize::mib(if model.is_second_level() { 80 * held.len() as u64 } else { 0 });
+        let qemu = ByteSize::mib(80 * held.len() as u64);
         prop_assert_eq!(reserved.memory, held.iter().map(|(vm, _)| vm.spec.memory_promised()).sum::<ByteSize>() + qemu);
         prop_assert_eq!(reserved.disk, held.iter().map(|(vm, _)| vm.spec.allocated_in(&Default::default())).sum());
         prop_assert_eq!(view.reserved_by_node().unwrap().get(&node.id).copied(), Some(reserved));

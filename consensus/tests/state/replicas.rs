@@ -84,13 +84,13 @@ fn failover_happens_once_and_ends_a_move() {
 
 #[test]
 fn manual_failover_records_its_loss_from_level_5() {
-    for level in [4, 5] {
+    for level in [level::BASE, level::FIFTH] {
         let mut bench = Bench::before_upgrade(3, level);
         bench.done(create(0, 0));
         bench.done(replicate(Some(1)));
         bench.done(fail_over(&record(&bench)));
         let last = record(&bench).moves.failovers.pop().unwrap();
-        assert_eq!((last.by.is_manual(), last.lost.is_some()), (true, level == 5));
+        assert_eq!((last.by.is_manual(), last.lost.is_some()), (true, level == level::FIFTH));
     }
 }
 

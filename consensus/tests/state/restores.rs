@@ -49,7 +49,7 @@ fn replaced_vm_keeps_its_labels_only_to_stay_closed() {
 
 #[test]
 fn before_the_fifth_level_it_loses_them() {
-    let mut bench = Bench::before_upgrade(2, level::FOURTH);
+    let mut bench = Bench::before_upgrade(2, level::BASE);
     bench.done(create(0, 0));
     bench.done(Command::Backup(restore(&record(&bench, 0), 1, 1, Some(0))));
     let old = record(&bench, 0);

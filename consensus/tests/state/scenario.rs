@@ -15,6 +15,7 @@ use waifud_model::{
     event::EventKind,
     ids::Generation,
     labels::{LabelPatch, Labels},
+    level,
     limits::{Quota, TokenLimits},
     mesh::MeshKey,
     name::{DiskName, NodeName},
@@ -280,7 +281,7 @@ fn commands() -> impl Strategy<Value = Command> {
             Command::CreateApiToken(Box::new(ApiToken { expires_at, scope, ..api_token(n, role) }))
         }),
         1 => token().prop_map(Command::RevokeApiToken),
-        1 => select(vec![0_u32, 1, 2, 3, 4, 5, u32::MAX]).prop_map(Command::RaiseFeatureLevel),
+        1 => select(vec![0, level::BASE, level::FIFTH, u32::MAX]).prop_map(Command::RaiseFeatureLevel),
         2 => vec(any::<u8>(), 0..2).prop_map(|certificate| {
             Command::AddHttpsCa(CertificateAuthority { certificate, key: vec![1] })
         }),
@@ -288,8 +289,8 @@ fn commands() -> impl Strategy<Value = Command> {
         1 => vec(any::<u8>(), 0..2).prop_map(|certificate| {
             Command::ReplaceNodeCa(CertificateAuthority { certificate, key: vec![2] })
         }),
-        1 => Just(init()),
-        2 => Just(Command::RaiseFeatureLevel(2)),
+        1 => Just(init(level::NEWEST)),
+        2 => Just(Command::RaiseFeatureLevel(level::FIFTH)),
         10 => crate::upstreams::commands(),
         10 => crate::storage::commands(),
         4 => crate::imports::commands(),
@@ -315,7 +316,8 @@ fn beginning(beginning: Beginning) -> Vec<Command> {
         let spec = VmSpec { cpus: 1, memory: ByteSize::mib(64), disk: ByteSize::gib(2), ..spec() };
         Command::CreateVm(Box::new(CreateVm { spec, ..vm(n, 1) }))
     };
-    let founding = |nodes| founding(nodes).into_iter().chain([scoped.clone()]);
+    // Some logs raise the level, so that both are compared.
+    let founding = |nodes| founding(nodes, level::BASE).into_iter().chain([scoped.clone()]);
     match beginning {
         Beginning::Nothing => Vec::new(),
         Beginning::Cluster(nodes) => founding(nodes).chain((0..3).map(|n| create(n, 0))).collect(),

@@ -191,7 +191,7 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
 
 async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
     match wanted.image.add(context, &wanted.name).await {
-        // The plan cannot recognise a version from before feature level 2 by its SHA-512.
+        // The plan cannot recognise a version by a SHA-512 that was not recorded.
         Err(failure) if edit::has_code(&failure, ProblemCode::VersionExists) => {
             context.hint(&format!("template {} has this version already", wanted.name));
             Ok(())

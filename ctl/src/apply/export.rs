@@ -19,7 +19,7 @@ pub(crate) use waifud_api::document::describe_vm as vm;
 pub(crate) fn template(template: &Template) -> Option<TemplateDocument> {
     let newest = template.versions.first()?;
     let url = newest.url.clone()?;
-    // What the template's name and the URL show is left out, so that clusters of feature level 1 accept the document.
+    // What the template's name and the URL show is left out, like other defaults.
     let implied = GuestSystem::of_names(template.name.as_str(), &url);
     let GuestSystem { user, arch, least_cpu, firmware, os } = newest.system().without(&implied);
     Some(TemplateDocument {
@@ -41,32 +41,9 @@ pub(crate) fn node(node: &Node) -> NodeDocument {
     NodeDocument { name: node.name.clone(), labels: Some(node.labels.clone()) }
 }
 
-/// A document of any kind.
-#[derive(Debug, Serialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-pub(crate) enum Exported<'a> {
-    Forward(&'a ForwardCreate),
-    Rule(&'a NetRuleSpec),
-    #[serde(untagged)]
-    Other(&'a Document),
-}
-
-pub(crate) fn all<'a>(
-    documents: &'a [Document],
-    forwards: &'a [ForwardCreate],
-    rules: &'a [NetRuleSpec],
-) -> Vec<Exported<'a>> {
-    let network = forwards.iter().map(Exported::Forward).chain(rules.iter().map(Exported::Rule));
-    documents.iter().map(Exported::Other).chain(network).collect()
-}
-
-pub(crate) fn yaml(
-    documents: &[Document],
-    forwards: &[ForwardCreate],
-    rules: &[NetRuleSpec],
-) -> Result<String, Failure> {
+pub(crate) fn yaml(documents: &[Document]) -> Result<String, Failure> {
     let mut text = String::new();
-    for document in &all(documents, forwards, rules) {
+    for document in documents {
         if !text.is_empty() {
             text.push_str("---\n");
         }
@@ -94,17 +71,15 @@ struct Lists<'a> {
     rule: Vec<&'a NetRuleSpec>,
 }
 
-pub(crate) fn toml(
-    documents: &[Document],
-    forwards: &[ForwardCreate],
-    rules: &[NetRuleSpec],
-) -> Result<String, Failure> {
-    let mut lists = Lists { forward: forwards.iter().collect(), rule: rules.iter().collect(), ..Lists::default() };
+pub(crate) fn toml(documents: &[Document]) -> Result<String, Failure> {
+    let mut lists = Lists::default();
     for document in documents {
         match document {
             Document::Vm(vm) => lists.vm.push(vm),
             Document::Template(template) => lists.template.push(template),
             Document::Node(node) => lists.node.push(node),
+            Document::Forward(forward) => lists.forward.push(forward),
+            Document::Rule(rule) => lists.rule.push(rule),
         }
     }
     toml::to_string_pretty(&lists).map_err(|e| fault(e.to_string()))

@@ -78,7 +78,7 @@ impl Network {
             }
         }
         if !network.wanted_rules.is_empty() || !network.wanted_forwards.is_empty() {
-            let listed = context.client.net_rules().await.map_err(|error| Failure::from(error).of_firewall())?;
+            let listed = context.client.net_rules().await?;
             network.rules = context.value(listed).iter().filter_map(|listed| listed.rule.rule().ok()).collect();
         }
         Ok(network)

@@ -73,8 +73,7 @@ async fn step(context: &Context, vm: Vm) -> Result<Step, Failure> {
         }
         Err(error) => return Err(error.into()),
     }
-    // Nodes before version 0.4 have no forwards.
-    let forwards = context.client.forwards(Some(&vm.name)).await.map(|answer| answer.value).unwrap_or_default();
+    let forwards = context.client.forwards(Some(&vm.name)).await?.value;
     let own = forwards.iter().filter(|forward| forward.vm.as_ref() == Some(&vm.name));
     let notes = own.map(|forward| format!("its forward {} is deleted with it", forward.opening)).collect();
     Ok(Step { object, action: Action::Delete { vm: Box::new(vm) }, notes })

@@ -33,7 +33,6 @@ use waifud_api::{
 };
 use waifud_model::{
     labels::Label,
-    level,
     name::{Names, TemplateName, VmName},
     settings::is_blank,
 };
@@ -222,10 +221,8 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
     if compare::after_replica(&wanted.document, &mut Some(request.failover)).is_some() {
         request.failover = Default::default();
     }
-    // Without drivers, Windows gets other hardware, so the CD cannot just be taken out later. Older nodes lack this word.
-    if wanted.document.drivers_cd == Some(None)
-        && context.value(context.client.cluster().await?).feature_level >= level::FOURTH
-    {
+    // Without drivers, Windows gets other hardware, so the CD cannot just be taken out later.
+    if wanted.document.drivers_cd == Some(None) {
         request.drivers_cd = Some(TemplateName::none().into());
     }
     let waits = [Some(&request.template), request.cd.as_ref(), request.drivers_cd.as_ref()]

@@ -105,7 +105,6 @@ fn resize_warnings(update: &VmUpdate, vm: &Vm) -> Vec<String> {
 pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
     let sets_cards = args.no_bridge || !args.bridge.is_empty();
     let (bridges, vlans) = hardware_args::split(args.bridge);
-    // Older clusters refuse these two fields, so they are sent only for a VM that has or gets them.
     let (has, macs) = match sets_cards || args.firmware.is_some() {
         true => context.client.vm(&args.name).await.map(|vm| (vm.value.hardware, vm.value.bridge_macs))?,
         false => Default::default(),
@@ -130,8 +129,8 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         boot_order: args.boot_order,
         macs: args.macs,
         bridges: sets_cards.then_some(bridges),
-        vlans: (sets_cards && !(vlans.is_empty() && has.vlans.is_empty())).then_some(vlans),
-        secure_boot: args.firmware.map(|word| word == FirmwareArg::Secure).filter(|is| *is || has.secure_boot),
+        vlans: sets_cards.then_some(vlans),
+        secure_boot: args.firmware.map(|word| word == FirmwareArg::Secure),
         drivers_cd: args.drivers_cd.map(|cd| cd.0),
         ..args.hardware.into()
     };
@@ -380,7 +379,7 @@ pub(crate) async fn reinit(context: &Context, args: &ReinitArgs) -> Result<(), F
         return context.out.list(&[preview]);
     }
     let question = format!(
-        "Recreate {name} on {} from {from}? Its root disk ({}) is replaced; since feature level 2, a snapshot keeps it for seven days.",
+        "Recreate {name} on {} from {from}? Its root disk ({}) is replaced; a snapshot keeps it for seven days.",
         preview.node, preview.disk
     );
     confirm::agree(context, &question).await?;

@@ -134,7 +134,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Reboot(args) => cluster_power::reboot(context, args).await,
         Command::Shutdown(args) => cluster_power::shut_down(context, args).await,
         Command::Ca(command) => cluster_ca::run(context, command).await,
-        Command::Sso(command) => super::sso::run(context, command).await.map_err(Failure::of_sso),
+        Command::Sso(command) => super::sso::run(context, command).await,
         Command::Backup(args) => cluster_backup::run(context, args).await,
         Command::CloudInit(command) => cloud_init::run(context, command).await,
         Command::Token(Token::Create { valid, uses }) => {

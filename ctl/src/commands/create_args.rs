@@ -63,11 +63,10 @@ pub(crate) struct Args {
     #[arg(value_name = "NAME", conflicts_with = "name", hide = true)]
     first_word: Option<VmName>,
     /// Memory: 512M, 4G [default: 512M, or what its system needs]
-    // Nodes before feature level 4 do not know what Windows needs.
-    #[arg(short, long, value_name = "SIZE", value_parser = size, default_value_if("os", "windows", "4G"))]
+    #[arg(short, long, value_name = "SIZE", value_parser = size)]
     memory: Option<ByteSize>,
     /// Virtual CPUs [default: 1, or what its system needs]
-    #[arg(short, long, value_name = "COUNT", value_parser = one_or_more, default_value_if("os", "windows", "2"))]
+    #[arg(short, long, value_name = "COUNT", value_parser = one_or_more)]
     cpus: Option<u32>,
     /// Size of the root disk [default: 10G, or what its template or its system needs]
     #[arg(short, long, value_name = "SIZE", value_parser = size)]

@@ -64,8 +64,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         };
         match found.map_err(Failure::from) {
             Ok(answer) => {
-                // Nodes before version 0.4 say it only with a warning.
-                is_final |= answer.value.status.deletion_is_final.unwrap_or(!answer.freshness.warnings.is_empty());
+                is_final |= answer.value.status.deletion_is_final == Some(true);
                 context.client.follow(&answer.value);
                 vms.push(context.value(answer));
             }

@@ -14,7 +14,7 @@ use waifud_api::{
     disk::{HostDisk, HostDisks},
     exit::Exit,
     filter::Filter,
-    migration::{EvacuateOptions, MigrateQuery},
+    migration::{EvacuateQuery, MigrateQuery},
     node::Node,
     vm::Vm,
 };
@@ -86,8 +86,8 @@ pub(super) async fn evacuate(context: &Context, args: Args) -> Result<(), Failur
     if count > 0 {
         confirm::agree(context, &format!("Cordon {node}, and move its VMs away?")).await?;
     }
-    let options = EvacuateOptions { restart, to, rate, leave_stopped, parallel, ..EvacuateOptions::default() };
-    context.value(wait::accepted(context.client.evacuate_node_with(node, &options)).await?);
+    let options = EvacuateQuery { restart, to, rate, leave_stopped, parallel, ..EvacuateQuery::default() };
+    context.value(wait::accepted(context.client.evacuate_node(node, &options)).await?);
     follow(context, node, true, is_due).await
 }
 

@@ -10,18 +10,17 @@ use crate::{
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::{collections::BTreeSet, str::FromStr};
 use waifud_api::{
-    client::{Answer, ClientError},
     document::Document,
     exit::Exit,
     filter::Filter,
     firewall::NetRuleSpec,
     forward::{Forward, ForwardCreate},
     node::Node,
-    problem::ProblemCode,
     vm::Vm,
 };
 use waifud_model::{
     labels::{Label, Labels},
+    level,
     name::{NodeName, TemplateName},
     vm::Phase,
 };
@@ -104,7 +103,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         }
     }
     documents.extend(nodes(context, args).await?.iter().map(|node| Document::Node(export::node(node))));
-    let level = if vms.is_empty() { 0 } else { context.value(context.client.cluster().await?).feature_level };
+    let level = if vms.is_empty() { level::BASE } else { context.value(context.client.cluster().await?).feature_level };
     let described = stream::iter(vms).map(|vm| {
         let templates = &templates;
         async move {
@@ -127,13 +126,11 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         context.hint(&format!("the cloud-init data of {guests} may contain secrets; to include it: --with-user-data"));
     }
     documents.extend(described.into_iter().map(|(document, _)| document));
-    let text = if args.toml {
-        export::toml(&documents, &forwards, &rules)?
-    } else {
-        export::yaml(&documents, &forwards, &rules)?
-    };
+    documents.extend(forwards.into_iter().map(Document::Forward));
+    documents.extend(rules.into_iter().map(Document::Rule));
+    let text = if args.toml { export::toml(&documents)? } else { export::yaml(&documents)? };
     // With -o json or yaml it is a list of the same documents, which apply accepts too.
-    context.out.whole(&export::all(&documents, &forwards, &rules), |_| text)
+    context.out.whole(&documents, |_| text)
 }
 
 async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
@@ -164,7 +161,7 @@ async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
 
 /// The forwards that name these VMs or the chosen labels, or with `--all` every one.
 async fn forwards(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<ForwardCreate>, Failure> {
-    let all = or_none(context, context.client.forwards(None).await)?;
+    let all = context.value(context.client.forwards(None).await?);
     let names: BTreeSet<_> = vms.iter().map(|vm| &vm.name).collect();
     let has_labels = |labels: &Labels| !args.label.is_empty() && args.label.iter().all(|label| labels.has(label));
     let is_chosen = |forward: &&Forward| {
@@ -177,19 +174,9 @@ async fn forwards(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<Forw
 
 /// The rules that close or isolate these VMs, or with `--all` every one.
 async fn rules(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<NetRuleSpec>, Failure> {
-    let all = or_none(context, context.client.net_rules().await)?;
+    let all = context.value(context.client.net_rules().await?);
     let guards = |spec: &NetRuleSpec| spec.rule().is_ok_and(|rule| vms.iter().any(|vm| rule.guards(&vm.labels)));
     Ok(all.into_iter().map(|listed| listed.rule).filter(|spec| args.all || guards(spec)).collect())
-}
-
-fn or_none<T>(context: &Context, listed: Result<Answer<Vec<T>>, ClientError>) -> Result<Vec<T>, Failure> {
-    match listed {
-        // An older node, whose cluster can have none.
-        Err(error) if error.problem().is_some_and(|problem| problem.code == ProblemCode::NoSuchEndpoint) => {
-            Ok(Vec::new())
-        }
-        listed => Ok(context.value(listed?)),
-    }
 }
 
 /// The named nodes, or with `--all` those that have labels.

@@ -186,11 +186,10 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Isolate { key, dry_run } => add(context, vec![Rule::Isolate(key)], dry_run).await,
         Command::Check { from, to, port } => check(context, NetCheckQuery { from, to, port }).await,
-        Command::Storage(command) => return super::net_storage::run(context, command).await,
+        Command::Storage(command) => super::net_storage::run(context, command).await,
         Command::Rule(RuleCommand::List(select)) | Command::Rules(select) => list(context, &select).await,
         Command::Rule(RuleCommand::Delete(args)) => delete(context, args).await,
     }
-    .map_err(Failure::of_firewall)
 }
 
 async fn list(context: &Context, select: &Select) -> Result<(), Failure> {

@@ -37,7 +37,7 @@ pub(crate) async fn list(context: &Context, unclaimed: bool, labels: &[Label], s
 
 /// Before a node is removed: names its unclaimed disks that would otherwise be kept for good.
 pub(super) async fn warn_of_unclaimed(context: &Context, node: &NodeName) {
-    // An older node has no such list, and a removal must not depend on it.
+    // A removal must not depend on this list.
     let Ok(answer) = context.client.disks().await else { return };
     for disk in &answer.value.disks {
         if disk.node == *node && disk.standing == HostDisk::UNCLAIMED && disk.kept_seconds.is_none() {

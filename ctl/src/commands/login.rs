@@ -147,7 +147,7 @@ async fn approved_token(ui: &Ui, config: Config) -> Result<String, Failure> {
     let client = format!("waifuctl on {host}{}", user.map(|user| format!(", run by {user}")).unwrap_or_default());
     let request = LoginRequest { client: printable(&client).chars().take(100).collect() };
     let any = Client::new(config.clone())?;
-    if any.sign_in_ways().await.map_err(|error| Failure::from(error).of_sso())?.value.provider.is_none() {
+    if any.sign_in_ways().await?.value.provider.is_none() {
         let hint = "log in with a token, without --sso; an admin turns it on with waifuctl cluster sso set";
         return Err(Failure::ended(Exit::Failed, "single sign-on is off in this cluster", hint));
     }

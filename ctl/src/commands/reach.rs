@@ -11,7 +11,7 @@ use waifud_model::{observed::VmState, vm::Mac};
 /// The most addresses to name for one forward. `net forward list -o wide` has all.
 const PLACES_MAX: usize = 3;
 
-/// Empty if they cannot be listed: older nodes have none, and the command that asks has succeeded.
+/// Empty if they cannot be listed, because the command that asks has succeeded.
 async fn forwards(context: &Context, vm: &Vm) -> Vec<Forward> {
     context.client.forwards(Some(&vm.name)).await.map(|answer| answer.value).unwrap_or_default()
 }

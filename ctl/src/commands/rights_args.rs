@@ -3,7 +3,7 @@
 use super::{hardware_args::CardArg, selection::labels};
 use crate::{exit::Failure, typed::size};
 use std::collections::BTreeMap;
-use waifud_api::token::LimitedTokenCreate;
+use waifud_api::token::ApiTokenCreate;
 use waifud_model::{
     expiry::Life,
     firewall::Outside,
@@ -59,7 +59,7 @@ pub(crate) enum RoleArg {
 }
 
 /// The rights that these options give, to a token or to a group of single sign-on.
-pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result<LimitedTokenCreate, Failure> {
+pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result<ApiTokenCreate, Failure> {
     let (mut bridges, mut vlans) = (Vec::new(), BTreeMap::<_, VlanSet>::new());
     for card in limits.bridge {
         match card.vlans {
@@ -70,7 +70,7 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
             }
         }
     }
-    Ok(LimitedTokenCreate {
+    Ok(ApiTokenCreate {
         role: match role {
             RoleArg::Viewer => Role::Viewer,
             RoleArg::Operator => Role::Operator,
@@ -94,11 +94,11 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
 
 /// The `old` rights, changed by the options that are given.
 pub(super) fn changed_rights(
-    old: &LimitedTokenCreate,
+    old: &ApiTokenCreate,
     role: Option<RoleArg>,
     scope: Vec<Label>,
     limits: Limits,
-) -> Result<LimitedTokenCreate, Failure> {
+) -> Result<ApiTokenCreate, Failure> {
     let (names_bridges, names_outside, names_life) =
         (!limits.bridge.is_empty(), limits.outside.is_some(), limits.max_life.is_some());
     let named = rights(role.unwrap_or(RoleArg::Viewer), scope, limits)?;
@@ -131,7 +131,7 @@ pub(super) fn changed_rights(
 }
 
 /// The options in which the `new` rights allow more than the `old` ones.
-pub(super) fn widened(old: &LimitedTokenCreate, new: &LimitedTokenCreate) -> Vec<String> {
+pub(super) fn widened(old: &ApiTokenCreate, new: &ApiTokenCreate) -> Vec<String> {
     fn is_raised<T: Ord>(old: Option<T>, new: Option<T>) -> bool {
         old.is_some_and(|old| new.is_none_or(|new| new > old))
     }
@@ -139,7 +139,7 @@ pub(super) fn widened(old: &LimitedTokenCreate, new: &LimitedTokenCreate) -> Vec
         new.iter().any(|one| !old.contains(one))
     }
     // The default is less strict than `--outside internet`, and stricter than `all`.
-    let reach = |rights: &LimitedTokenCreate| match rights.reaches_scope() {
+    let reach = |rights: &ApiTokenCreate| match rights.reaches_scope() {
         true => (Outside::Internet, false),
         false => (rights.outside.unwrap_or_default(), true),
     };

@@ -50,7 +50,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     context.out.check::<Vm>()?;
     let vm = context.value(context.client.vm(&args.name).await?);
     if !args.watch {
-        // Rules name only VMs with labels, and older nodes have none.
+        // Rules name only VMs with labels.
         let is_page = matches!(context.out.format, None | Some(Format::Table)) && context.out.columns.is_empty();
         let access =
             if is_page && !vm.labels.is_empty() { context.client.vm_access(&vm.name).await.ok() } else { None };

@@ -10,10 +10,7 @@ use crate::{
     views::snapshot::SnapshotRow,
     wait::{self, Goal},
 };
-use waifud_api::{
-    snapshot::{Schedule, TimedSchedule},
-    vm::Vm,
-};
+use waifud_api::{snapshot::Schedule, vm::Vm};
 use waifud_model::{
     change::check_text,
     labels::Label,
@@ -291,14 +288,14 @@ async fn schedule(
     context: &Context,
     ScheduleArgs { vm, label, every, at, no_at, keep, off, now }: ScheduleArgs,
 ) -> Result<(), Failure> {
-    let wanted = TimedSchedule { vm, labels: labels(label)?, every, keep, at, next_at: None };
+    let wanted = Schedule { vm, labels: labels(label)?, every, keep, at, next_at: None };
     if !wanted.terms().is_empty() || no_at {
-        let is_its_own = |one: &TimedSchedule| one.vm.is_some() == wanted.vm.is_some() && one.labels == wanted.labels;
+        let is_its_own = |one: &Schedule| one.vm.is_some() == wanted.vm.is_some() && one.labels == wanted.labels;
         let old = schedules_of(context, &wanted).await?.into_iter().find(is_its_own).map(|old| old.terms());
         let dropped = Dropped { at: no_at, verify_at: false };
         let new = agree_on(context, &wanted.name(), old, wanted.terms(), dropped).await?;
         let Terms { every, keep, at, .. } = new;
-        let whole = TimedSchedule { every, keep, at, ..wanted.clone() };
+        let whole = Schedule { every, keep, at, ..wanted.clone() };
         let set = set_rule(context, context.client.replace_schedule(&whole), now).await?;
         context.progress.done(&format!("{} has a schedule", wanted.name()), &describe_change(old, new));
         if at.is_some() {
@@ -306,7 +303,7 @@ async fn schedule(
             tell_next_run(context, at, listed.and_then(|listed| listed.next_at)).await?;
         }
     } else if off {
-        set_rule(context, context.client.set_timed_schedule(&wanted), now).await?;
+        set_rule(context, context.client.set_schedule(&wanted), now).await?;
         let others = schedules_of(context, &wanted).await?;
         let fate = if others.is_empty() { "its snapshots stay" } else { "" };
         context.progress.done(&format!("{} has no schedule of its own", wanted.name()), fate);
@@ -314,12 +311,11 @@ async fn schedule(
     } else if !now {
         return context.out.list(&schedules_of(context, &wanted).await?);
     }
-    let wanted = Schedule { vm: wanted.vm, labels: wanted.labels, every, keep };
     if now { expire_now(context, context.client.expire_snapshots_now(&wanted), "snapshots").await } else { Ok(()) }
 }
 
-async fn schedules_of(context: &Context, wanted: &TimedSchedule) -> Result<Vec<TimedSchedule>, Failure> {
-    let mut all = context.value(context.client.timed_schedules().await?);
+async fn schedules_of(context: &Context, wanted: &Schedule) -> Result<Vec<Schedule>, Failure> {
+    let mut all = context.value(context.client.schedules().await?);
     match &wanted.vm {
         Some(name) => {
             let Vm { name, labels, .. } = context.value(context.client.vm(name).await?);

@@ -124,7 +124,7 @@ async fn wait_for(context: &Context, id: TaskId) -> Result<(), Failure> {
         None if node.is_none() => {
             return Err(Failure::ended(Exit::NotFound, format!("no task {id}"), "waifuctl task list --all"));
         }
-        None => "has ended, but its node keeps no result; it may run an older version".to_owned(),
+        None => "has ended, but its node keeps no result".to_owned(),
     };
     Err(Failure::ended(Exit::Failed, format!("the {title} {why}"), "waifuctl task list --all"))
 }

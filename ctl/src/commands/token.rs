@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{complete, context::Context, exit::Failure, output::Select, time::parse_validity, wait};
 use std::time::Duration;
-use waifud_api::token::LimitedTokenCreate;
+use waifud_api::token::ApiTokenCreate;
 use waifud_model::{ids::TokenId, labels::Label};
 
 #[derive(Debug, clap::Subcommand)]
@@ -68,8 +68,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::Create { role, description, valid, scope, limits } => {
             let valid_seconds = valid.map(|valid| valid.as_secs());
-            let request = LimitedTokenCreate { description, valid_seconds, ..rights(role, scope, limits)? };
-            let made = context.value(wait::accepted(context.client.create_limited_token(&request)).await?);
+            let request = ApiTokenCreate { description, valid_seconds, ..rights(role, scope, limits)? };
+            let made = context.value(wait::accepted(context.client.create_api_token(&request)).await?);
             context.out.word(&made, &made.token)?;
             if context.terminal.out && !context.out.has_format() {
                 context.hint("the token is not shown again; enter it at:  waifuctl login https://NODE:7443");

@@ -98,7 +98,7 @@ fn remove_last_comment(lines: &mut Vec<&str>) {
 fn is_about_names(line: &str) -> bool {
     let (name, value) = line.split_once('=').unwrap_or_default();
     let name = name.trim();
-    // Earlier releases wrote a line with `DNS`.
+    // The user's file may have a line with `DNS`.
     name.eq_ignore_ascii_case("DNS") || (name.eq_ignore_ascii_case("PostUp") && value.contains("resolvectl"))
 }
 

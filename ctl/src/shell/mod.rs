@@ -195,7 +195,7 @@ async fn login(context: &Context, vm: &Vm, options: &SshOptions) -> Option<Strin
     if user.is_some() {
         return user;
     }
-    // Nodes of the first release know no user of a template.
+    // The token may not see the template, and its version may record no user.
     let versions = context.client.template(&vm.template.name).await.map(|answer| answer.value.versions);
     let version = versions.unwrap_or_default().into_iter().find(|version| version.version == vm.template.version);
     let user = version.and_then(|version| version.user).or(GuestSystem::of_template(vm.template.name.as_str()).user);

@@ -4,7 +4,7 @@ use crate::{
     output::{Cell, Column, Details, Row, Style, Tone},
     time::clock,
 };
-use waifud_api::backup::{Backup, BackupEntry, BackupStatus, BackupTarget, TimedBackupSchedule};
+use waifud_api::backup::{Backup, BackupEntry, BackupSchedule, BackupStatus, BackupTarget};
 use waifud_model::{
     backup::{Coverage, Damage},
     name::VmName,
@@ -173,7 +173,7 @@ impl Row for BackupTarget {
     }
 }
 
-impl Row for TimedBackupSchedule {
+impl Row for BackupSchedule {
     const COLUMNS: &'static [Column] = &[
         Column::text("FOR"),
         Column::text("TARGET"),

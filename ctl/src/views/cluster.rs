@@ -83,7 +83,7 @@ mod tests {
                     { "name": "n1", "role": "voter", "alive": false, "since": "2026-03-01T12:48:00Z", "applied": null, "version": null },
                     { "name": "n2", "role": "learner", "alive": true, "since": null, "applied": 812, "version": "0.1.0" }
                 ],
-                "feature_level": 1,
+                "feature_level": 4,
                 "state": { "index": 812, "digest": "9f3c21ab01cd0000000000000000000000000000000000000000000000000000" },
                 "advice": [ { "code": "no_quorum", "message": "n1 is the only voter and silent", "remedy": "start n1" } ]
             }"#,
@@ -97,7 +97,7 @@ mod tests {
             addresses    10.77.0.0/16
             state        9f3c21ab01cd at 812
             answered by  n2
-            features     level 1
+            features     level 4
 
             NODE  STATUS            ROLE     APPLIED  VERSION
             n1    silent for 12min  voter          -  -

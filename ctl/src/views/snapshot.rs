@@ -2,7 +2,7 @@
 
 use crate::output::{Cell, Column, Row, Style, Tone};
 use serde::Serialize;
-use waifud_api::snapshot::{Disk, Snapshot, TimedSchedule};
+use waifud_api::snapshot::{Disk, Schedule, Snapshot};
 use waifud_model::{name::VmName, scope::Scope};
 
 #[derive(Debug, Clone, Serialize)]
@@ -58,7 +58,7 @@ impl Row for SnapshotRow {
     }
 }
 
-impl Row for TimedSchedule {
+impl Row for Schedule {
     const COLUMNS: &'static [Column] =
         &[Column::text("FOR"), Column::text("EVERY"), Column::text("KEEP"), Column::text("AT"), Column::text("NEXT")];
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use waifud_api::{
     sso::SsoRule,
     time::Time,
-    token::{ApiToken, ApiTokenCreated, JoinToken, JoinTokenCreated, LimitedTokenCreate},
+    token::{ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreated},
 };
 
 /// When the token expires; on a terminal as a relative time.
@@ -55,7 +55,7 @@ impl Row for ApiToken {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let rights = LimitedTokenCreate::from(self.clone());
+        let rights = ApiTokenCreate::from(self.clone());
         vec![
             self.id.to_string().into(),
             self.role.to_string().into(),
@@ -114,13 +114,13 @@ impl Row for SsoRule {
     }
 }
 
-fn bridges(rights: &LimitedTokenCreate) -> impl Iterator<Item = String> {
+fn bridges(rights: &ApiTokenCreate) -> impl Iterator<Item = String> {
     let vlans = rights.vlans.iter().map(|(bridge, vlans)| format!("{bridge}:{vlans}"));
     rights.bridges.iter().map(ToString::to_string).chain(vlans)
 }
 
 /// What all VMs in the token's scope may have together, such as `cpus=8`, and what each of them may be given.
-fn limits(token: &LimitedTokenCreate, style: &Style) -> impl Iterator<Item = String> {
+fn limits(token: &ApiTokenCreate, style: &Style) -> impl Iterator<Item = String> {
     let limits = [
         ("vms", token.max_vms.map(|most| most.to_string())),
         ("cpus", token.max_cpus.map(|most| most.to_string())),

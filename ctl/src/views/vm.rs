@@ -260,10 +260,8 @@ fn expiry(vm: &Vm, style: &Style) -> Option<String> {
     Some(if vm.expiry_waits { waits } else { when })
 }
 
-/// Older nodes report only the chosen ones.
 fn bridge_macs(vm: &Vm) -> String {
-    let all = Vec::from_iter(vm.bridge_macs.iter().map(ToString::to_string)).join(",");
-    if all.is_empty() { vm.hardware.macs.to_string() } else { all }
+    Vec::from_iter(vm.bridge_macs.iter().map(ToString::to_string)).join(",")
 }
 
 fn template(vm: &Vm, style: &Style) -> String {

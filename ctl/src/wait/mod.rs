@@ -293,7 +293,7 @@ fn still_on(vm: &Vm, waited: Duration) -> Failure {
     Failure::ended(Exit::TimedOut, message, Goal::Settled.follow(name))
 }
 
-/// Reads a VM even if it was renamed. Nodes before version 0.3 know no ids, and then report it as missing.
+/// Reads a VM even if it was renamed.
 pub(crate) async fn read_again(context: &Context, vm: &Vm) -> Result<Answer<Vm>, ClientError> {
     match context.client.vm(&vm.name).await {
         Ok(answer) if answer.value.id == vm.id => Ok(answer),

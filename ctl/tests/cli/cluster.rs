@@ -213,6 +213,8 @@ impl Kept {
         let mut made = vm(name, if wanted["start"] == false { "stopped" } else { "running" });
         made["id"] = json!(format!("ec270707-0707-4707-8707-{:012}", self.made));
         made["template"]["name"] = wanted["template"].clone();
+        made["multiqueue"] = json!(true);
+        made["generation_id"] = json!(true);
         for field in
             ["cpus", "memory", "disk", "disks", "labels", "description", "protected", "ssh_keys", "os", "outside"]
         {

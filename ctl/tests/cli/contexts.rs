@@ -21,7 +21,7 @@ async fn at_home(home: &Path, args: &[&str]) -> Ended {
 pub(crate) fn status(vms: u32) -> Reply {
     ok(json!({
         "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
-        "leader": "n1", "term": 3, "vms": vms, "members": [], "feature_level": 1,
+        "leader": "n1", "term": 3, "vms": vms, "members": [], "feature_level": 4,
         "state": { "index": 812, "digest": "9".repeat(64) }, "advice": []
     }))
 }

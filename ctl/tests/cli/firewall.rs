@@ -77,7 +77,7 @@ async fn rules_are_added_at_once_listed_and_deleted() {
 }
 
 #[tokio::test]
-async fn mistakes_and_older_nodes_get_advice() {
+async fn mistakes_get_advice() {
     let fake = Fake::serve(|_, _| refuse(ProblemCode::NoSuchEndpoint));
     for (line, code, advice) in [
         ("net allow db-1 5432", 2, "waifuctl label db-1 vm=db-1, then waifuctl net allow vm=db-1 PORTS"),
@@ -86,8 +86,6 @@ async fn mistakes_and_older_nodes_get_advice() {
         ("net allow 5432 app=db", 2, "the labels come before the ports"),
         ("net isolate team=a", 2, "only the key, team"),
         ("net deny app=db", 2, "accepts nothing else"),
-        ("net allow app=db 5432", 1, "upgrade waifud"),
-        ("net rule list", 1, "upgrade waifud"),
     ] {
         let ended = run(&fake, line).await;
         assert!(ended.code == code && ended.err.contains(advice), "{line}: {ended:?}");
@@ -116,11 +114,6 @@ async fn list_and_show_have_expiry_and_access() {
             "GET /api/v1/vms" => ok(json!([db, vm("web-1", "running")])),
             "GET /api/v1/vms/db-1" => ok(db),
             "GET /api/v1/vms/db-1/access" => ok(access()),
-            "GET /api/v1/vms/old" => {
-                let mut old = vm("old", "running");
-                old["labels"] = json!({ "app": "db" });
-                ok(old)
-            }
             _ if line.contains("filter") => ok(json!([vm("web-1", "running")])),
             _ => refuse(ProblemCode::NoSuchEndpoint),
         }
@@ -129,7 +122,7 @@ async fn list_and_show_have_expiry_and_access() {
     assert!(!run(&fake, "list web -o wide").await.out.contains("EXPIRES"));
     let is_new =
         |line: &&str| ["expires", "outside", "rules", "reached", " ", "closed"].iter().any(|it| line.starts_with(it));
-    let lines = |ended: Ended| (ended.code, Vec::from_iter(ended.out.lines().filter(is_new)).join("\n"));
+    let lines = |ended: Ended| Vec::from_iter(ended.out.lines().filter(is_new)).join("\n");
     expect![[r#"
         expires     2026-03-01T14:00:00.000Z, but it waits because an older state was put back; waifuctl set db-1 --expires TIME or waifuctl delete db-1 decides
                     env=prod
@@ -137,8 +130,7 @@ async fn list_and_show_have_expiry_and_access() {
         rules       allow app=db 5432/tcp from app=web
         reached by  web-1,web-2: 5432/tcp
                     the nodes, and the networks that its forwards name
-        closed to   3 of the other VMs"#]].assert_eq(&lines(run(&fake, "show db-1").await).1);
-    assert_eq!(lines(run(&fake, "show old").await), (0, String::new()));
+        closed to   3 of the other VMs"#]].assert_eq(&lines(run(&fake, "show db-1").await));
 }
 
 #[tokio::test]
@@ -184,7 +176,7 @@ async fn apply_adds_rules_first_and_export_has_them() {
         vm db-1 is running: 10.77.2.14
     "#]]
     .assert_eq(&applied.err);
-    assert_eq!(writes(&fake), ["POST /api/v1/net/rules?dry_run=false", "POST /api/v1/vms"]);
+    assert_eq!(writes(&fake), ["POST /api/v1/net/rules", "POST /api/v1/vms"]);
     expect![[r#"
         kind: vm
         name: db-1

@@ -343,7 +343,7 @@ async fn create_checks_cloud_init_through_a_jump_host() {
         }
         ("GET", "/api/v1/cluster") => ok(json!({
             "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
-            "leader": "n1", "term": 3, "vms": 0, "members": [], "feature_level": 1,
+            "leader": "n1", "term": 3, "vms": 0, "members": [], "feature_level": 4,
             "state": { "index": 812, "digest": "9".repeat(64) }, "advice": []
         })),
         _ => refuse(ProblemCode::NoSuchEndpoint),
@@ -397,7 +397,7 @@ async fn doctor_reports_problems() {
     let fake = Fake::serve(move |line, _| match line {
         "GET /api/v1/cluster" => ok(json!({
             "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
-            "leader": "n1", "term": 3, "vms": 0, "feature_level": 1,
+            "leader": "n1", "term": 3, "vms": 0, "feature_level": 4,
             "members": [node("n1", true, "0.1.0"), node("n2", true, "0.2.0"), node("n3", false, "0.1.0"), node("n4", true, "0.1.0")],
             "state": { "index": 812, "digest": "9".repeat(64) },
             "advice": [{ "code": "node_silent", "message": "n3 is silent", "remedy": "start it" }]

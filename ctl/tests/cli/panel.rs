@@ -27,7 +27,7 @@ async fn only_the_browser_with_the_link_can_use_the_api() {
     let fake = Fake::serve(|line, body| match line {
         "GET /api/v1/cluster" => ok(json!({
             "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
-            "leader": "n1", "term": 1, "vms": 0, "members": [], "feature_level": 1,
+            "leader": "n1", "term": 1, "vms": 0, "members": [], "feature_level": 4,
             "state": { "index": 1, "digest": "0".repeat(64) }, "advice": []
         })),
         "POST /api/v1/vms" => ok(json!({ "echo": String::from_utf8_lossy(body) })),

@@ -1,7 +1,7 @@
 //! An id for each run of the daemon, to distinguish two machines with the same identity.
 //!
 //! It is sent as an additional certificate after those of the node and the CA. So every peer sees it before any other
-//! data. Older nodes ignore it, because verifying the node's certificate needs only the CA's.
+//! data. TLS ignores it, because verifying the node's certificate needs only the CA's.
 
 use super::ca::pin;
 use rcgen::{CertificateParams, KeyPair};
@@ -16,7 +16,7 @@ const PLACE: usize = 2;
 pub(crate) struct RunId(Sha256);
 
 impl RunId {
-    /// The id from the other end of a connection. None if the peer runs an older version.
+    /// The id from the other end of a connection. None if the peer sends none.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
         chain.get(PLACE).map(|certificate| Self(pin(certificate)))
     }

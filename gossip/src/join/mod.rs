@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   joiner                                             member
-//!     │── TLS, ALPN waifud-join/1: CA pinned, no client certificate ──>│
+//!     │── TLS, ALPN waifud-join/2: CA pinned, no client certificate ──>│
 //!     │── token id, HMAC(key, session ‖ request), request ────────────>│ JoinHandler::token_key, check
 //!     │                                                                │ JoinHandler::prepare: id and CA
 //!     │                                                                │ sign

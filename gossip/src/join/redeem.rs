@@ -11,6 +11,7 @@ use crate::{
     identity::{Identity, IdentityError, KeyError, NodeKey, pin},
     table::PeerTable,
 };
+use rustls::AlertDescription;
 use std::{
     fmt, io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -56,6 +57,8 @@ pub enum AttemptError {
     /// The address responds, but does not belong to this cluster.
     #[error("what answers is not accepted as a member of the token's cluster: {0}")]
     NotTheCluster(String),
+    #[error("it runs waifud 0.4 or older")]
+    Older,
     #[error("the connection ended: {0}")]
     Ended(String),
     #[error("its answer cannot be used: {0}")]
@@ -76,6 +79,8 @@ pub enum JoinError {
     Refused { addr: SocketAddr, refusal: JoinRefusal },
     #[error("no member could be joined; if all nodes have moved since the token was made, make a new one there{}", Attempts(.0))]
     Nobody(Vec<(SocketAddr, AttemptError)>),
+    #[error("{0} runs waifud 0.4 or older: first upgrade waifud on all nodes")]
+    Older(SocketAddr),
     #[error("this machine's key cannot be used")]
     Key(#[from] KeyError),
     #[error("TLS cannot be set up")]
@@ -123,6 +128,9 @@ pub async fn redeem(token: &JoinToken, joining_node: &JoiningNode, key: &NodeKey
             Err(error) => attempts.push((*addr, error)),
         }
     }
+    if let Some((addr, _)) = attempts.iter().find(|(_, error)| matches!(error, AttemptError::Older)) {
+        return Err(JoinError::Older(*addr));
+    }
     Err(JoinError::Nobody(attempts))
 }
 
@@ -137,6 +145,12 @@ async fn attempt(
     let connection = match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(quinn::ConnectionError::TransportError(e))) => return Err(AttemptError::NotTheCluster(e.reason)),
+        Ok(Err(quinn::ConnectionError::ConnectionClosed(close)))
+            if close.error_code
+                == quinn::TransportErrorCode::crypto(AlertDescription::NoApplicationProtocol.into()) =>
+        {
+            return Err(AttemptError::Older);
+        }
         Ok(Err(quinn::ConnectionError::TimedOut)) | Err(_) => return Err(AttemptError::NoAnswer),
         Ok(Err(e)) => return Err(AttemptError::Ended(e.to_string())),
     };

@@ -28,18 +28,16 @@ pub(super) struct Scale {
     stride: u32,
     /// The lively rounds of silence after which a node counts as dead.
     pub(super) limit: u32,
-    is_sparing: bool,
     pub(super) is_large: bool,
 }
 
 impl Scale {
-    /// Without `is_sparing`, a node is always lively: released versions would take a calm one for dead.
-    pub(super) fn of(members: usize, interval: Duration, is_sparing: bool) -> Self {
+    pub(super) fn of(members: usize, interval: Duration) -> Self {
         let size = u32::try_from(members).unwrap_or(u32::MAX).max(1);
         let least = LEAST_SILENCE.0.max(LEAST_SILENCE.1.div_duration_f32(interval).ceil() as u32);
-        let at_once = if is_sparing { (100 / size as usize).clamp(1, NEIGHBOURS) } else { NEIGHBOURS };
+        let at_once = (100 / size as usize).clamp(1, NEIGHBOURS);
         let (stride, limit) = (size.div_ceil(20), least.saturating_add(size.min(200) / 10));
-        Self { at_once, stride: stride.max(2), limit, is_sparing, is_large: is_sparing && stride > 1 }
+        Self { at_once, stride: stride.max(2), limit, is_large: stride > 1 }
     }
 }
 
@@ -64,8 +62,8 @@ pub(super) struct Round {
 }
 
 impl Pace {
-    pub(super) const fn is_calm(&self, scale: Scale) -> bool {
-        scale.is_sparing && self.lively == 0
+    pub(super) const fn is_calm(&self) -> bool {
+        self.lively == 0
     }
 
     pub(super) const fn stir(&mut self, scale: Scale) {
@@ -75,14 +73,14 @@ impl Pace {
     /// The length of a round that has begun `late`. A node that lacks CPU slows down, at most to the pace of a calm one.
     /// Otherwise late answers would keep an overloaded cluster lively, and that would keep it overloaded.
     pub(super) fn length(&self, interval: Duration, late: Duration, scale: Scale) -> Duration {
-        let most = if scale.is_large && !self.is_calm(scale) { scale.stride } else { 1 };
+        let most = if scale.is_large && !self.is_calm() { scale.stride } else { 1 };
         late.saturating_mul(STRETCH).clamp(interval, interval * most)
     }
 
     pub(super) fn round(&mut self, me: NodeId, members: &Members, unanswered: &mut Unanswered, scale: Scale) -> Round {
         unanswered.retain(|node, _| members.contains_key(node));
         unanswered.values_mut().for_each(|rounds| *rounds = rounds.saturating_add(1));
-        let is_calm = self.is_calm(scale);
+        let is_calm = self.is_calm();
         let is_late = |(node, rounds): (&NodeId, &u32)| *rounds == patience(members) && members[node].alive;
         // While enough lively rounds remain, more would only add to the load that may be the cause.
         let misses_one = self.lively <= scale.limit && unanswered.iter().any(is_late);

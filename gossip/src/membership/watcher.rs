@@ -137,7 +137,7 @@ impl Watcher {
                     self.stir(&chitchat, length == self.config.interval).await;
                 }
                 () = stirred.notified() => {
-                    if self.pace.is_calm(self.scale()) {
+                    if self.pace.is_calm() {
                         self.tell_neighbours(&chitchat);
                     }
                     self.pace.stir(self.scale());
@@ -165,7 +165,7 @@ impl Watcher {
                     }
                 }
             }
-            if self.refresh(&chitchat, std::mem::take(&mut passed)).await && self.pace.is_calm(self.scale()) {
+            if self.refresh(&chitchat, std::mem::take(&mut passed)).await && self.pace.is_calm() {
                 self.stir(&chitchat, true).await;
             }
         }
@@ -207,7 +207,7 @@ impl Watcher {
     }
 
     fn scale(&self) -> Scale {
-        Scale::of(self.outputs.members.borrow().len(), self.config.interval, self.peers.is_sparing())
+        Scale::of(self.outputs.members.borrow().len(), self.config.interval)
     }
 
     async fn round(&mut self, chitchat: &ChitchatHandle) -> Round {
@@ -272,7 +272,7 @@ impl Watcher {
             let copy = newest.get(node).map(|(_, state)| NodeObservations::copy(state, last.get(node)));
             Some((*node, copy.or_else(|| last.get(node).cloned())?))
         };
-        let may_wait = scale.is_large && self.pace.is_calm(scale) && self.copied_at.elapsed() < GATHER_SLOW;
+        let may_wait = scale.is_large && self.pace.is_calm() && self.copied_at.elapsed() < GATHER_SLOW;
         let members =
             liveness::changed(&before, &table, |node| newest.get(&node).is_some_and(|((alive, _), _)| *alive));
 

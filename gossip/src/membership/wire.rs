@@ -190,7 +190,10 @@ mod tests {
     proptest! {
         #[test]
         fn invalid_bytes_return_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-            let _ = decode(&bytes, |_| true);
+            prop_assume!(!bytes.starts_with(&HEAD));
+            prop_assert!(decode(&bytes, |_| true).is_err());
+            let whole = encode(&syn_ack(1..=20)).unwrap();
+            prop_assert!(decode(&whole[..bytes.len()], |_| true).is_err(), "a message that is cut short");
         }
 
         #[test]

@@ -59,8 +59,8 @@ impl Refusal {
     }
 
     /// True if the peer's reason `why` says that `me` was removed. This node has applied the log up to `applied`. A
-    /// peer that has applied less may only not know yet that this node joined. Released versions do not send how much
-    /// they have applied.
+    /// peer that has applied less may only not know yet that this node joined. The index of a peer that names a history
+    /// is not compared.
     pub(super) fn says_removed(why: &str, me: NodeId, applied: u64) -> bool {
         let rest = why.strip_prefix(&Self::NotAMember(me).to_string());
         rest.is_some_and(|rest| {
@@ -85,7 +85,7 @@ fn chain(connection: &quinn::Connection) -> Option<Vec<CertificateDer<'static>>>
     connection.peer_identity().and_then(|any| any.downcast::<Vec<_>>().ok()).map(|chain| *chain)
 }
 
-/// The id of the peer's run of the daemon. None if it runs an older version.
+/// The id of the peer's run of the daemon. None if it sends none.
 pub(super) fn run_id(connection: &quinn::Connection) -> Option<RunId> {
     RunId::of_chain(&chain(connection)?)
 }
@@ -174,7 +174,7 @@ mod tests {
         let says_removed = |why: &str| Refusal::says_removed(why, me, 50);
         assert!(says_removed(&Refusal::NotAMember(me).as_of(50, 0)));
         assert!(!says_removed(&Refusal::NotAMember(me).as_of(49, 0)));
-        assert!(says_removed(&Refusal::NotAMember(me).to_string()), "the text of released versions");
+        assert!(says_removed(&Refusal::NotAMember(me).as_of(49, 7)), "indexes of two histories cannot be compared");
         assert!(!says_removed(&Refusal::NotAMember(NodeId::from_random(2)).as_of(50, 0)));
     }
 

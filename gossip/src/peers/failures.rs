@@ -118,8 +118,7 @@ mod tests {
         let errors = Errors::default();
         errors.note(id(2), &refused(2, "a member must show its certificate"));
         assert_eq!(errors.acceptance(id(1), 7), Acceptance::Unanswered);
-        // The text that released versions send.
-        errors.note(id(3), &refused(3, &format!("node {} is not a member of this cluster", id(1))));
+        errors.note(id(3), &refused(3, &Refusal::NotAMember(id(1)).as_of(7, 0)));
         assert_eq!(errors.acceptance(id(1), 7), Acceptance::NotAMember);
         errors.note(id(4), &refused(4, &Refusal::Duplicate(([10, 0, 0, 9], 7443).into()).to_string()));
         assert_eq!(errors.acceptance(id(1), 7), Acceptance::Duplicate);

@@ -9,7 +9,7 @@
 //!   open/call ──> link (pool, backoff) ──> dial ──TLS, key in table, welcome──┐
 //!                                                                             ├──> serve: streams to services
 //!   UDP port  ──> accept (limits, retry) ──TLS, key in table──> welcome ──────┘
-//!                     └── ALPN waifud-join/1 ──> join handler
+//!                     └── ALPN waifud-join/2 ──> join handler
 //! ```
 //!
 //! A member that moved is dialled at all addresses where it was seen, has announced itself, or was reported by
@@ -25,7 +25,6 @@ mod failures;
 mod introduced;
 mod link;
 mod members;
-mod probe;
 mod protocol;
 mod runs;
 mod runtime;
@@ -63,7 +62,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -72,7 +71,7 @@ use tokio::{
     sync::{mpsc, watch},
 };
 use tokio_util::sync::CancellationToken;
-use waifud_model::{digest::Fingerprint, ids::NodeId, level};
+use waifud_model::ids::NodeId;
 
 /// How long [`Peers::shutdown`] waits until the peers have acknowledged the close.
 const FAREWELL: Duration = Duration::from_millis(500);
@@ -103,7 +102,6 @@ struct Inner {
     duplicate: watch::Sender<Option<SocketAddr>>,
     /// How far the state that the table comes from has applied the log.
     applied: AtomicU64,
-    is_sparing: AtomicBool,
     /// The history that refusals name.
     history: AtomicU64,
     services: RwLock<BTreeMap<Protocol, Registered>>,
@@ -142,7 +140,6 @@ impl Peers {
             runs: runs::DaemonRuns::default(),
             duplicate: watch::channel(None).0,
             applied: AtomicU64::default(),
-            is_sparing: AtomicBool::default(),
             history: AtomicU64::default(),
             services: RwLock::default(),
             gossip: RwLock::default(),
@@ -257,15 +254,6 @@ impl Peers {
         self.inner.applied.store(index, Ordering::Relaxed);
     }
 
-    /// Records the cluster's feature level. From the third on, gossip becomes calm and unused connections are closed.
-    pub fn note_level(&self, level: u32) {
-        self.inner.is_sparing.store(level >= level::THIRD, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_sparing(&self) -> bool {
-        self.inner.is_sparing.load(Ordering::Relaxed)
-    }
-
     /// Connects to a member, unless it is connected. A failure also appears in [`failures`](Self::failures).
     pub async fn connect(&self, to: NodeId) -> Result<(), PeerError> {
         dial::connection(&self.inner, to).await.map(drop)
@@ -285,12 +273,6 @@ impl Peers {
     /// The address of another machine with this node's identity that a member has refused.
     pub fn duplicate(&self) -> Option<SocketAddr> {
         *self.inner.duplicate.borrow()
-    }
-
-    /// The key of `node` at `addr`, an address that a trusted member reported. None if that node does not answer
-    /// there.
-    pub async fn key_at(&self, node: NodeId, addr: SocketAddr) -> Option<Fingerprint> {
-        probe::key_at(&self.inner, node, addr).await
     }
 
     /// The address where the endpoint listens. If port 0 was requested, it contains the assigned port.

@@ -19,7 +19,8 @@ pub(crate) const MEMBER_ALPN: &[u8] = b"waifud/1";
 /// Connections for much data, which would delay consensus on the usual one.
 pub(crate) const BULK_ALPN: &[u8] = b"waifud-bulk/1";
 /// Connections of machines that want to become members.
-pub(crate) const JOIN_ALPN: &[u8] = b"waifud-join/1";
+/// Members with 0.4 know only `/1`, so they admit no machine with this version: it could not apply their log.
+pub(crate) const JOIN_ALPN: &[u8] = b"waifud-join/2";
 
 /// The accepting side sends this on a separate stream after it has admitted the connecting member. Without it, a
 /// finished handshake would look like success, although in TLS 1.3 the client's certificate is checked only

@@ -5,10 +5,7 @@ use super::{
     protocol::{CloseCode, GOSSIP_MESSAGE_MAX, PeerStream, Protocol, StreamCode},
 };
 use bytes::Bytes;
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use waifud_model::ids::NodeId;
 
@@ -42,24 +39,23 @@ pub(super) async fn run(inner: Arc<Inner>, node: NodeId, connection: quinn::Conn
     };
     tokio::select! {
         error = streams => tracing::debug!(%node, %error, "disconnected"),
-        () = until_unused(&inner, &connection, &serving) => CloseCode::Done.close(&connection),
+        () = until_unused(&connection, &serving) => CloseCode::Done.close(&connection),
     }
 }
 
 /// `serving` has a clone for each request that this side still works on.
-async fn until_unused(inner: &Inner, connection: &quinn::Connection, serving: &Arc<()>) {
+async fn until_unused(connection: &quinn::Connection, serving: &Arc<()>) {
     let (mut looks, mut before) = (0, 0);
     while looks < UNUSED.0 {
         sleep(UNUSED.1).await;
-        let is_sparing = inner.is_sparing.load(Ordering::Relaxed);
         let is_serving = Arc::strong_count(serving) > 1;
-        if is_sparing && is_serving {
+        if is_serving {
             // The caller cannot tell a long request from an unused connection. An empty stream counts as data there.
             drop(connection.open_uni().await);
         }
         let stats = connection.stats();
         let frames = stats.frame_tx.stream + stats.frame_rx.stream;
-        looks = if is_sparing && !is_serving && frames == before { looks + 1 } else { 0 };
+        looks = if !is_serving && frames == before { looks + 1 } else { 0 };
         before = frames;
     }
 }

@@ -119,7 +119,6 @@ impl Node {
     pub(crate) fn gossip(&self, cluster: &Cluster) -> Gossip {
         let config = cluster.gossip_config(self.id);
         let peers = self.peers.clone();
-        peers.note_level(waifud_model::level::NEWEST);
         self.block(async move { Gossip::start(peers, config).await }).unwrap()
     }
 

@@ -25,9 +25,6 @@ fn introduced_member_is_admitted() {
     assert_eq!(unknown_nodes[&id(5)].fingerprint, five.key.fingerprint());
     assert_eq!(unknown_nodes[&id(5)].addr, five.addr);
 
-    // Older members report it without its key.
-    assert_eq!(three.block(three.peers.key_at(id(5), five.addr)), Some(five.key.fingerprint()));
-    assert_eq!(three.block(three.peers.key_at(id(4), five.addr)), None);
     three.block(async { three.peers.introduce((**cluster.table.borrow()).clone()) });
     assert!(three.peers.unknown_nodes().borrow().is_empty());
     eventually("the new member is let in", || five.echo(id(3)) == echo_of(id(5)));

@@ -350,7 +350,6 @@ impl Service for Slow {
 fn unused_connection_is_closed_but_not_one_with_a_long_request() {
     let cluster = Cluster::new();
     let nodes = members(&cluster, 1..=3);
-    nodes.values().for_each(|node| node.peers.note_level(waifud_model::level::NEWEST));
     nodes[&2].peers.register(Protocol::Image, Arc::new(Slow));
     assert_eq!(nodes[&1].echo(id(3)), echo_of(id(1)));
     let call = nodes[&1].peers.call(id(2), Protocol::Image, Bytes::new(), Duration::from_mins(5), 100);

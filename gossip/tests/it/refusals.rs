@@ -101,7 +101,7 @@ fn client_with_unknown_protocol_is_refused() {
 #[test]
 fn join_is_refused_without_join_service() {
     let cluster = Cluster::new();
-    let ending = outcome(&cluster.member(1), b"waifud-join/1");
+    let ending = outcome(&cluster.member(1), b"waifud-join/2");
     assert!(ending.contains("cannot let others join"), "{ending}");
 }
 

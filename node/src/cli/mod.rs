@@ -11,6 +11,7 @@ mod manual_tests;
 mod move_guests;
 mod output;
 mod recover;
+mod restore;
 mod status;
 
 use crate::{
@@ -92,7 +93,7 @@ async fn dispatch(invocation: &Invocation<'_>, hosting: Option<Hosting>, panel: 
         "status" => status::status(config).await,
         "recover" => recover::recover(config, matches).await,
         "rejoin" => recover::rejoin(config, matches).await,
-        "restore" => recover::restore(config, matches).await,
+        "restore" => restore::restore(config, matches).await,
         "end-lease" => end_lease(config, matches, hosting).await,
         "move-guests" => move_guests::run(config).await,
         "stop-guests" => stop_guests(config, hosting).await,

@@ -36,7 +36,6 @@ pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let me = cluster.answered_by;
-    // An older daemon does not know this request.
     if client.node_power(&me).await.is_ok_and(|answer| answer.value.going_down) {
         return Ok(());
     }
@@ -44,7 +43,8 @@ pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let empty = async {
-        client.evacuate_node(&me, EvacuateQuery { restart: false, at_shutdown: true, only_automatic }).await?;
+        let wanted = EvacuateQuery { at_shutdown: true, only_automatic, ..EvacuateQuery::default() };
+        client.evacuate_node(&me, &wanted).await?;
         until(&client, &me, |vm| (vm.status.stays.is_some() || !is_meant(vm)) && vm.status.migration.is_none()).await
     };
     match timeout(limit, empty).await {

@@ -112,6 +112,7 @@ pub async fn init(
         cidr: config.network.cidr,
         subnet_prefix: SUBNET_PREFIX,
         node,
+        level: level::NEWEST,
     };
     let node = write_first_commands(making.raft(), id, first, NewCas.https_ca(cluster)?).await?;
     layout.commit_membership().map_err(failed)?;
@@ -167,12 +168,6 @@ async fn write_first_commands(
         handle
             .propose(Proposal { request: request.clone(), actor: Actor::Node(id), command, request_id: None })
             .await?;
-        // The new cluster has no older nodes, so it starts at the newest level.
-        for level in level::FIRST + 1..=level::NEWEST {
-            let request = RequestKey { key: format!("level {level}"), ..request.clone() };
-            let command = Command::RaiseFeatureLevel(level);
-            handle.propose(Proposal { request, actor: Actor::Node(id), command, request_id: None }).await?;
-        }
         // Until now, the nodes' CA was also the one for HTTPS.
         for command in [Command::AddHttpsCa(https), Command::RetireHttpsCa] {
             let request = RequestKey { key: command.verb().to_owned(), ..request.clone() };

@@ -33,8 +33,6 @@ pub enum JoinError {
          repeat this command"
     )]
     WasRemoved(PathBuf),
-    #[error("a witness can join once all nodes run waifud 0.3 and the cluster is upgraded: waifuctl cluster upgrade")]
-    TooOld,
     #[error("the join token cannot be used")]
     Token(#[from] TokenError),
     #[error("this machine could not join the cluster")]
@@ -54,7 +52,7 @@ pub struct Joined {
 }
 
 /// Joins the cluster of a token, given as text. It can be called again after any failure.
-pub async fn join(config: &Config, token: &str, mut joining_node: JoiningNode) -> Result<Joined, JoinError> {
+pub async fn join(config: &Config, token: &str, joining_node: JoiningNode) -> Result<Joined, JoinError> {
     let layout = Layout::new(&config.node.data_dir);
     if layout.is_member() {
         return introduce_again(&layout.cluster(), token, joining_node).await;
@@ -66,20 +64,7 @@ pub async fn join(config: &Config, token: &str, mut joining_node: JoiningNode) -
     files::if_exists(fs::remove_dir_all(making.raft())).and_then(|_| making.make()).map_err(failed)?;
     let dir = IdentityDir::open(making.identity())?;
     let key = dir.join_key()?;
-    // Members that know no witnesses refuse this size. They would take it for a host.
-    let is_witness = joining_node.capacity.is_witness();
-    if is_witness {
-        joining_node.capacity.disk = ByteSize::bytes(u64::MAX);
-    }
-    let joined = redeem(&token, &joining_node, &key).await.map_err(|error| match &error {
-        // Only released versions refuse that size, and their answer has nothing but this text.
-        RedeemError::Refused { refusal: JoinRefusal::Conflict(why), .. }
-            if is_witness && why.contains("be counted") =>
-        {
-            JoinError::TooOld
-        }
-        _ => error.into(),
-    })?;
+    let joined = redeem(&token, &joining_node, &key).await?;
     dir.save(&joined.identity)?;
     write_first_table(&making.peers(), &joined.peers).map_err(failed)?;
     layout.commit_membership().map_err(failed)?;

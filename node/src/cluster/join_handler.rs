@@ -4,12 +4,13 @@
 //! even if another one issued the token.
 
 use super::membership;
-use crate::host::random;
+use crate::host::{clock, random};
 use waifud_consensus::{Handle, Proposal, ProposeError};
 use waifud_control::ports::{JoinTokens, MintError, MintedToken};
 use waifud_gossip::{
     identity::Ca,
     join::{Admission, Applicant, JoinHandler, JoinRefusal, JoinToken, Prepared, SECRET_LEN},
+    membership::Gossip,
 };
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -18,15 +19,13 @@ use waifud_model::{
     ids::{NodeId, TokenId},
     level,
     reject::Reject,
-    size::ByteSize,
     state::ClusterInfo,
-    time::Timestamp,
 };
 
 pub(crate) struct ReplicaJoinHandler {
     me: NodeId,
     consensus: Handle,
-    now: fn() -> Timestamp,
+    gossip: Gossip,
 }
 
 impl std::fmt::Debug for ReplicaJoinHandler {
@@ -36,9 +35,31 @@ impl std::fmt::Debug for ReplicaJoinHandler {
 }
 
 impl ReplicaJoinHandler {
-    /// For node `me` and its replica; `now` is the wall clock.
-    pub(crate) fn new(me: NodeId, consensus: Handle, now: fn() -> Timestamp) -> Self {
-        Self { me, consensus, now }
+    pub(crate) fn new(me: NodeId, consensus: Handle, gossip: Gossip) -> Self {
+        Self { me, consensus, gossip }
+    }
+
+    /// A leader that runs 0.4 would send a new node its log from the start, which this version cannot apply.
+    async fn refuse_during_upgrade(&self) -> Result<(), JoinRefusal> {
+        if self.consensus.applied().borrow().level > level::BASE {
+            return Ok(());
+        }
+        let peers = membership::replicated_table(&self.consensus).await.map_err(|e| unavailable(&e))?;
+        let (members, observations) = (self.gossip.members(), self.gossip.observations());
+        let is_older = |node: &NodeId| {
+            members.borrow().get(node).is_some_and(|member| member.alive)
+                && observations.borrow().get(node).is_some_and(|seen| membership::is_outdated(seen, level::FIFTH))
+        };
+        let older = peers.iter().filter(|(node, _)| is_older(node));
+        let mut names = Vec::from_iter(older.map(|(_, peer)| peer.name.to_string()));
+        if names.is_empty() {
+            return Ok(());
+        }
+        names.sort();
+        Err(JoinRefusal::Conflict(format!(
+            "the cluster is being upgraded: first upgrade waifud on {}",
+            names.join(", ")
+        )))
     }
 
     async fn member_with(&self, fingerprint: Fingerprint) -> Result<Option<NodeId>, JoinRefusal> {
@@ -77,12 +98,13 @@ impl JoinHandler for ReplicaJoinHandler {
             Some(member) => member,
             None => {
                 let token = tokens.into_iter().find(|t| t.id == token).ok_or(JoinRefusal::UnknownToken)?;
-                if (self.now)() >= token.expires_at {
+                if clock::now() >= token.expires_at {
                     return Err(JoinRefusal::Expired);
                 }
                 if token.uses_left == 0 {
                     return Err(JoinRefusal::UsedUp);
                 }
+                self.refuse_during_upgrade().await?;
                 NodeId::from_random(u64::from_be_bytes(random::bytes()))
             }
         };
@@ -94,17 +116,12 @@ impl JoinHandler for ReplicaJoinHandler {
         if let Some(member) = self.member_with(applicant.fingerprint).await? {
             return self.admission(member).await;
         }
-        let mut capacity = applicant.capacity.clone();
-        // See `join`: before this level, the size that a witness claims is refused.
-        if capacity.is_witness() && self.consensus.applied().borrow().level >= level::THIRD {
-            capacity.disk = ByteSize::ZERO;
-        }
         let new = NewNode {
             id: node,
             name: applicant.name.clone(),
             advertise: applicant.advertise,
             fingerprint: applicant.fingerprint,
-            capacity,
+            capacity: applicant.capacity.clone(),
         };
         let command = Command::AddNode(Box::new(AddNode { node: new, token }));
         let request = RequestKey {

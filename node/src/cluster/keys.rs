@@ -5,7 +5,7 @@ pub(crate) const STARTED: &str = "node/started";
 
 pub(crate) const VERSION: &str = "node/version";
 
-/// The gossip key for the feature level that a node knows, and since when. Nodes of the first release do not publish it.
+/// The gossip key for the feature level that a node knows, and since when.
 pub(crate) const LEVEL: &str = "node/level";
 
 /// The gossip key for how far a node has applied the log.

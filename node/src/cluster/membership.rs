@@ -6,7 +6,7 @@
 
 use super::{
     history::{EPOCH, NO_EPOCH},
-    keys::{APPLIED, HALTED, LEVEL, VERSION},
+    keys::{APPLIED, HALTED, LEVEL},
     skew::{CLOCK, Skew},
 };
 use crate::host::clock;
@@ -159,8 +159,8 @@ pub(crate) async fn close_when_removed(mut member_state: watch::Receiver<MemberS
     }
 }
 
-/// Removed nodes that are still in Raft's configuration. A leader of an earlier version removes a node's record before it moves the node's
-/// vote, which would never finish without the node's answers.
+/// Removed nodes that are still in Raft's configuration. They stay connected for that moment, so that they receive the entry that
+/// removes them, and the answer if they have proposed it.
 fn leaving(me: NodeId, before: &PeerTable, replicated: &PeerTable, in_raft: impl Fn(&NodeId) -> bool) -> PeerTable {
     let leaves = |node: &NodeId| *node != me && !replicated.contains_key(node) && in_raft(node);
     before.iter().filter(|(node, _)| leaves(node)).map(|(node, peer)| (*node, peer.clone())).collect()
@@ -245,17 +245,14 @@ pub(crate) async fn follow_members(
     }
 }
 
-/// Whether a node's build is too old for the cluster. False until the node has published its version.
-fn is_outdated(seen: &NodeObservations, level: u32) -> bool {
-    let known: KnownLevel = seen.get(LEVEL).and_then(|text| text.parse().ok()).unwrap_or_default();
-    seen.get(VERSION).is_some() && known.level < level
+/// Whether a node's build is too old for the cluster. False until the node has published its level.
+pub(super) fn is_outdated(seen: &NodeObservations, level: u32) -> bool {
+    seen.get(LEVEL).and_then(|text| text.parse::<KnownLevel>().ok()).is_some_and(|known| known.level < level)
 }
 
-/// Whether a node's copy of the state belongs to another history than this one's, whose term is `term`. Released versions only know the
-/// first.
+/// Whether a node's copy of the state belongs to another history than this one's, whose term is `term`.
 pub(crate) fn has_diverged(seen: &NodeObservations, term: u64) -> bool {
-    let theirs = seen.get(EPOCH).unwrap_or("0");
-    term > 0 && theirs != NO_EPOCH && theirs.parse() != Ok(epoch(term))
+    term > 0 && seen.get(EPOCH).is_some_and(|theirs| theirs != NO_EPOCH && theirs.parse() != Ok(epoch(term)))
 }
 
 /// The nodes that are alive, and whether it is too early to judge some of them. `heard`: all nodes seen alive since this node started.

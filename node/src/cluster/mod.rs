@@ -42,6 +42,7 @@ pub(crate) mod join_handler;
 pub(crate) mod keys;
 pub(crate) mod level;
 pub(crate) mod membership;
+pub(crate) mod migrate;
 pub(crate) mod nearby;
 pub(crate) mod new_members;
 pub(crate) mod own_record;

@@ -155,13 +155,10 @@ async fn newest(gossip: &Gossip) -> Option<PeerTable> {
     }
     let mut members = PeerTable::new();
     for node in best?.1 {
-        let (id, name) = (node.id, node.name.clone());
-        if let Some(peer) = peer(peers, &table, node).await
-            && members.insert(id, peer).is_none()
-            && !table.contains_key(&id)
-        {
-            tracing::info!(node = %id, %name, "found a node that joined while this one was off");
+        if !table.contains_key(&node.id) {
+            tracing::info!(node = %node.id, name = %node.name, "found a node that joined while this one was off");
         }
+        members.insert(node.id, Peer { name: node.name, addr: node.address, fingerprint: node.fingerprint? });
     }
     Some(members)
 }
@@ -184,17 +181,6 @@ async fn ask(peers: &Peers, member: NodeId) -> Result<(u64, Vec<Node>), Box<dyn 
     let applied = applied.ok_or_else(|| format!("{member} did not report its progress: {}", answer.status()))?;
     let body = axum::body::to_bytes(answer.into_body(), LIST_MAX).await?;
     Ok((applied, serde_json::from_slice(&body)?))
-}
-
-/// The data needed to connect to `node`. Older members do not list keys. Then the key is taken from the node that answers at the listed
-/// address with a certificate for this id.
-async fn peer(peers: &Peers, table: &PeerTable, node: Node) -> Option<Peer> {
-    let known = table.get(&node.id).map(|peer| peer.fingerprint);
-    let fingerprint = match node.fingerprint.or(known) {
-        Some(fingerprint) => fingerprint,
-        None => peers.key_at(node.id, node.address).await?,
-    };
-    Some(Peer { name: node.name, addr: node.address, fingerprint })
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use std::{
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use waifud_consensus::{Applied, Handle, ReadError};
+use waifud_consensus::{Handle, ReadError};
 use waifud_gossip::{
     addresses::{self, AddressStatus},
     identity::{Ca, CertificateError, DirError, Identity, IdentityDir, IdentityError},
@@ -32,7 +32,6 @@ use waifud_model::{
     command::Command,
     host::HostCommand,
     ids::NodeId,
-    level,
     node::{Capacity, Node},
     reject::Reject,
 };
@@ -88,10 +87,7 @@ pub(crate) async fn maintain(
                 None => follow(known.advertise, address_status(), nearby::own_address),
             };
             let advertise = if is_parked { parked(wanted) } else { wanted };
-            // Before these levels, not all nodes would store them.
-            let level = consensus.applied().borrow().level;
-            let mut platform = facts.platform.clone().filter(|_| level >= level::SECOND);
-            platform.iter_mut().filter(|_| level < level::FOURTH).for_each(|has| has.cpu_features = Default::default());
+            let platform = facts.platform.clone();
             let differs = known.capacity != facts.capacity
                 || known.advertise != advertise
                 || (platform.is_some() && known.platform != platform);
@@ -119,16 +115,13 @@ pub(crate) async fn report_abilities(me: NodeId, consensus: Handle, facts: watch
 }
 
 async fn update_abilities(me: NodeId, consensus: Handle, capacity: Capacity) -> Result<Next, RoundError> {
-    if consensus.applied().borrow().level < level::THIRD {
-        return Ok(Next::WhenWoken);
-    }
     let found = waifud_tasks::spawn_blocking(move || devices::abilities(&capacity)).await?;
     let lacks =
         |known: &Node| (known.host.abilities != found).then(|| Command::Host(HostCommand::Report(me, found.clone())));
     complete_record(me, &consensus, "abilities", lacks).await?;
     let is_first = move |view: &waifud_consensus::state::View<'_>| {
         let first = view.hosts()?.into_iter().min_by_key(|host| host.joined_at).map(|host| host.id);
-        Ok(view.level()? >= level::FOURTH && view.settings()?.time_zone.is_none() && first == Some(me))
+        Ok(view.settings()?.time_zone.is_none() && first == Some(me))
     };
     if consensus.read(is_first).await? {
         let change = SettingsChange { time_zone: Some(clock::own_zone()), ..SettingsChange::default() };
@@ -213,10 +206,8 @@ pub(crate) async fn report_libvirt(health: watch::Receiver<Health>, gossip: Goss
 pub(crate) async fn publish_progress(consensus: Handle, gossip: Gossip, periodic: Periodic) {
     let work = periodic.work("progress report", PROGRESS_INTERVAL).woken_by(consensus.applied());
     let round = async move || {
-        let Applied { index, level, .. } = *consensus.applied().borrow();
+        let index = consensus.applied().borrow().index;
         gossip.peers().note_applied(index);
-        // A node without a state needs its CPU to get one, and nothing is lost if a released node takes it for dead.
-        gossip.peers().note_level(if index == 0 { level::NEWEST } else { level });
         gossip.publish_slowly(APPLIED, index.to_string())?;
         Ok(Next::WhenWoken)
     };

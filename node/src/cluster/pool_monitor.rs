@@ -17,11 +17,10 @@ use waifud_model::{
     command::Command,
     failover::{FenceRights, is_on_ceph, is_shared},
     ids::NodeId,
-    level,
     name::VmName,
     node::Node,
     size::ByteSize,
-    storage::{NodePools, PoolHealth, PoolKind, PoolReading, PoolRecord, StorageCommand},
+    storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
 };
 use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
 use waifud_tasks::{Next, Periodic, RoundError};
@@ -103,7 +102,8 @@ impl PoolMonitor {
     async fn keep_record(&self) {
         let mut statuses = self.statuses.subscribe();
         statuses.mark_changed();
-        if self.consensus.applied().wait_for(|applied| applied.level >= level::SECOND).await.is_err() {
+        // The level is zero until the cluster exists.
+        if self.consensus.applied().wait_for(|applied| applied.level > 0).await.is_err() {
             return;
         }
         let mut compared = None;
@@ -113,9 +113,7 @@ impl PoolMonitor {
                 continue;
             }
             let lacks = |known: &Node| {
-                let mut pools = records(&self.statuses.borrow(), &known.pools);
-                let knows_ceph = self.consensus.applied().borrow().level >= level::THIRD;
-                pools.retain(|_, pool| knows_ceph || pool.kind != PoolKind::Rbd);
+                let pools = records(&self.statuses.borrow(), &known.pools);
                 (pools != known.pools && !pools.is_empty())
                     .then_some(Command::Storage(StorageCommand::SetPools { node: self.me, pools }))
             };
@@ -180,7 +178,7 @@ fn judge(pool: &PoolStatus) -> Finding {
         _ if pool.is_shared => Finding::warning(
             Check::Other,
             format!("pool {name} shares its directory"),
-            "its VMs work, but it takes no new disks. A node before 0.4 can delete the other's disks there, so upgrade all",
+            "its VMs work, but it takes no new disks",
             problem,
         ),
         PoolHealth::Low => {

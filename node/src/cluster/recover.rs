@@ -173,6 +173,11 @@ impl Stopped {
         nodes.any(|node| node.id == self.identity.node() && node.is_witness())
     }
 
+    /// Whether this node is a member, and the only one.
+    pub(super) fn is_alone(&self) -> bool {
+        self.members.len() == 1 && self.members.contains_key(&self.identity.node())
+    }
+
     pub fn directory(&self) -> &Path {
         self.cluster.root()
     }

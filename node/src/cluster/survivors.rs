@@ -53,6 +53,8 @@ pub struct Survivor {
     pub last: u64,
     /// Whether it is in contact with a majority of the voters.
     pub quorum: bool,
+    /// Whether it runs waifud 0.4 or older, whose log a node without a state cannot follow.
+    pub is_older: bool,
     pub access: Option<Access>,
 }
 
@@ -204,15 +206,16 @@ async fn access(peers: &Peers, node: NodeId) -> Option<Access> {
 
 /// Parses the answer of `/metrics`.
 fn survivor(name: &NodeName, page: &str) -> Option<Survivor> {
-    let number = |metric: &str| -> Option<u64> {
-        let line = page.lines().find(|line| line.split(['{', ' ']).next() == Some(metric))?;
-        line.split_whitespace().next_back()?.parse().ok()
-    };
+    let line = |metric: &str| page.lines().find(|line| line.split(['{', ' ']).next() == Some(metric));
+    let number = |metric: &str| -> Option<u64> { line(metric)?.split_whitespace().next_back()?.parse().ok() };
+    let (_, version) = line("waifud_build_info")?.split_once("version=\"")?;
+    let mut version = version.split('.').map_while(|part| part.parse::<u32>().ok());
     Some(Survivor {
         name: name.clone(),
         history: epoch(number("waifud_raft_term")?),
         last: number("waifud_raft_last_log_index").filter(|last| *last > 0)?,
         quorum: number("waifud_raft_quorum")? == 1,
+        is_older: (version.next()?, version.next()?) < (0, 5),
         access: None,
     })
 }
@@ -231,6 +234,7 @@ mod tests {
             history,
             last: 9,
             quorum,
+            is_older: false,
             access: None,
         };
         Survey { survivors: (1..).zip(nodes).map(node).collect(), unasked: Vec::new() }

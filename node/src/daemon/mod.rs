@@ -47,6 +47,8 @@ mod workload;
 
 pub use crate::cluster::init::{InitError, Initialised, init};
 pub use crate::cluster::join::{JoinError, Joined, join};
+pub use crate::cluster::migrate::MigrateError;
+pub(crate) use crate::cluster::migrate::advice as upgrade_advice;
 pub use crate::cluster::nearby::own_address;
 pub use crate::cluster::pool_monitor::PublishPools;
 pub use crate::cluster::proposer::NodeProposer;

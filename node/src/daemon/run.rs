@@ -23,7 +23,7 @@ use crate::{
         keys::{LEVEL, STARTED, VERSION},
         level,
         membership::{self, MemberState},
-        nearby, own_record,
+        migrate, nearby, own_record,
         peer_http::{PeerForwarder, PeerHttp},
         raft_link::{RaftCalls, RaftLink, RaftSnapshots},
         recover, skew,
@@ -78,6 +78,7 @@ pub async fn run(
     if recover::is_running(&layout.cluster()) {
         return Err(RunError::Running);
     }
+    migrate::migrate(&config, &layout.cluster()).await?;
     if layout.drill().exists() {
         // The real node has the same entries in the cache, and the same route in the tailnet.
         config.cache = Default::default();
@@ -308,7 +309,7 @@ impl LocalNode {
         self.peers.register(Protocol::Image, Arc::new(ImageBlocks(store.clone())));
         self.peers.register(Protocol::Migration, Arc::new(self.vms.arrivals()));
         self.peers.register(Protocol::Api, Arc::new(PeerHttp(router.clone())));
-        self.peers.accept_joins(Arc::new(ReplicaJoinHandler::new(self.me, consensus.clone(), clock::now)));
+        self.peers.accept_joins(Arc::new(ReplicaJoinHandler::new(self.me, consensus.clone(), gossip.clone())));
 
         let socket = LocalSocket::bind(&config.api.socket, config.api.socket_group.as_deref())?;
         tracker.spawn(socket.serve(self.me, router.clone(), stop.clone()));

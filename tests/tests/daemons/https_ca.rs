@@ -33,7 +33,6 @@ fn errors(output: &Output) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn https_ca_is_replaced_while_clients_keep_working() -> Result<()> {
     let mut cluster = three().await?;
-    wait("the feature level", async || admin(&cluster, &["cluster", "upgrade", "--yes"]).ok()).await?;
     let home = tempfile::tempdir()?;
     let (token, old) = (home.path().join("token"), home.path().join("old.pem"));
     fs::write(&token, admin(&cluster, &["token", "create", "--role", "viewer"])?)?;

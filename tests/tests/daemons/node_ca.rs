@@ -13,7 +13,6 @@ use waifud_tests::{
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_was_off_returns_after_the_ca_was_replaced() -> Result<()> {
     let mut cluster = Cluster::start_on(Lab::plain(4)?, 3, WITHOUT_GUESTS).await?;
-    wait("the feature level", async || admin(&cluster, &["cluster", "upgrade", "--yes"]).ok()).await?;
     let old = ca(&cluster, 1)?;
     let token = admin(&cluster, &["cluster", "token", "create", "--valid", "1d"])?;
     assert!(!token.is_empty());

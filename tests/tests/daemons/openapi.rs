@@ -26,7 +26,7 @@ async fn server_conforms_to_its_openapi_document() -> Result<()> {
     // The examples in the document refer to this VM.
     client.create_vm(&small("web-1"), &key("k")).await?;
     let description = "all questions".to_owned();
-    let token = ApiTokenCreate { role: Role::Admin, description, valid_seconds: None, scope: None };
+    let token = ApiTokenCreate { description, ..ApiTokenCreate::new(Role::Admin) };
     let token = client.create_api_token(&token).await?.value.token;
     let (token_file, ca) = (dir.path().join("token"), dir.path().join("ca.pem"));
     std::fs::write(&token_file, token)?;

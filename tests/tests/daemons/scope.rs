@@ -108,9 +108,6 @@ async fn scoped_token_manages_its_vms_and_sees_no_others() -> Result<()> {
         let result = team(2, arguments)?;
         assert_ne!(result.code, 0, "{arguments:?} {result:?}");
     }
-    // Since feature level 2, a token can have a quota.
-    let upgraded = admin(&cluster, &["cluster", "upgrade", "--yes"])?;
-    assert_eq!(upgraded.code, 0, "{upgraded:?}");
     let limits = ["token", "create", "--role", "operator", "--scope", "team=web", "--max-cpus", "1"];
     let limited = admin(&cluster, &limits)?;
     assert_eq!(limited.code, 0, "{limited:?}");

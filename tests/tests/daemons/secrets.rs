@@ -172,7 +172,7 @@ async fn secrets_never_leak_into_logs_events_or_answers() -> Result<()> {
     let mut tokens = Vec::new();
     for role in [Role::Viewer, Role::Operator] {
         let description = "to look around".to_owned();
-        let token = ApiTokenCreate { role, description, valid_seconds: None, scope: None };
+        let token = ApiTokenCreate { description, ..ApiTokenCreate::new(role) };
         tokens.push(client.create_api_token(&token).await?.value.token);
     }
     let (viewer, operator) = (&tokens[0], &tokens[1]);

@@ -1,6 +1,7 @@
 //! Shared helpers: a cluster of three nodes with a template, and requests for it.
 
 use anyhow::Result;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use waifud_api::{client::IdempotencyKey, vm::VmCreate};
@@ -37,6 +38,37 @@ pub(crate) fn label(cluster: &Cluster, at: usize, round: usize) -> Result<()> {
     let output = cluster.waifuctl(at, &["node", "label", &format!("n{at}"), &format!("round={round}")])?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())
+}
+
+/// Runs a `waifud` command on a host, and returns all that it prints. That is the error if it fails.
+pub(crate) fn waifud(cluster: &Cluster, at: usize, arguments: &[&str]) -> Result<String> {
+    let output = cluster.waifud(at, arguments)?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+    anyhow::ensure!(output.status.success(), "{printed}");
+    Ok(printed)
+}
+
+/// Runs a `waifud` command that must fail with a message that contains `words`, and returns the message.
+pub(crate) fn refused(cluster: &Cluster, at: usize, arguments: &[&str], words: &str) -> Result<String> {
+    let message = match waifud(cluster, at, arguments) {
+        Ok(printed) => anyhow::bail!("{arguments:?} succeeded on n{at}: {printed}"),
+        Err(error) => error.to_string(),
+    };
+    anyhow::ensure!(message.contains(words) && !message.contains("waifud init"), "{message}");
+    Ok(message)
+}
+
+/// Waits until all these nodes have the same state at the same log index.
+pub(crate) async fn same_state(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
+    wait(&format!("equal states on {nodes:?}"), async || {
+        let mut states = BTreeSet::new();
+        for index in nodes {
+            let state = cluster.status(*index).await.ok()?.state;
+            states.insert((state.index, state.digest));
+        }
+        (states.len() == 1).then_some(())
+    })
+    .await
 }
 
 /// A small disk with a partition table, the minimum that waifud accepts as an image.

@@ -1,7 +1,5 @@
 //! An upgrade from a real build of a released version while a guest runs, and the way back before the feature level has risen.
 
-mod shared_directory;
-
 use super::{
     cells::{expect, merged, snapshots, write},
     guest::Guest,
@@ -29,28 +27,18 @@ async fn guest_and_its_data_survive_upgrade_and_downgrade() -> Result<()> {
     let guest = tiny(&cluster, "web", "n2", &["--add-disk", "data=1G"]).await?;
     let process = guest.process(&cluster);
     let talkers = connect(&cluster, &guest).await?;
-    let release_has_snapshots = cluster.status(1).await?.feature_level >= level::SECOND;
     write(&cluster, &guest, 0, 'a')?;
-    if release_has_snapshots {
-        protect(&cluster, &guest, &targets).await?;
-    }
+    protect(&cluster, &guest, &targets).await?;
     install(&mut cluster, |cluster, node| cluster.upgrade(node, WITH_GUESTS)).await?;
     write(&cluster, &guest, 1, 'b')?;
-    if release_has_snapshots {
-        store_with_this_version(&cluster, &guest)?;
-    }
+    store_with_this_version(&cluster, &guest)?;
     install(&mut cluster, Cluster::downgrade).await?;
     expect(&cluster, &guest, "ab").await?;
-    if release_has_snapshots {
-        read_with_the_release(&cluster).await?;
-    }
+    read_with_the_release(&cluster).await?;
 
     install(&mut cluster, |cluster, node| cluster.upgrade(node, WITH_GUESTS)).await?;
     wait("the newest level", async || run(&cluster, "cluster upgrade --yes").ok()).await?;
     assert_eq!(cluster.status(1).await?.feature_level, level::NEWEST);
-    if !release_has_snapshots {
-        protect(&cluster, &guest, &targets).await?;
-    }
     for list in ["snapshot schedule", "backup schedule"] {
         assert!(run(&cluster, list)?.contains("web"), "{list}");
     }
@@ -63,17 +51,13 @@ async fn guest_and_its_data_survive_upgrade_and_downgrade() -> Result<()> {
     tiny(&cluster, "foreign", "n2", &["--address", "10.77.9.9"]).await?;
     write(&cluster, &guest, 2, 'c')?;
     run(&cluster, "snapshot restore web first --yes")?;
-    expect(&cluster, &guest, if release_has_snapshots { "a" } else { "ab" }).await
+    expect(&cluster, &guest, "a").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a build of a released version; tests/lab/upgrade.sh runs it"]
 async fn moves_and_rounds_work_between_the_versions() -> Result<()> {
     let mut cluster = with_tiny(Cluster::start_released(Lab::new(2)?, WITH_GUESTS).await?)?;
-    if cluster.status(1).await?.feature_level < level::THIRD {
-        // That release has neither.
-        return Ok(());
-    }
     cluster.upgrade(2, WITH_GUESTS)?;
     let mut web = tiny(&cluster, "web", "n1", &["--add-disk", "data=1G"]).await?;
     for (cell, letter, node, letters) in [(0, 'a', 2, "a"), (1, 'b', 1, "ab")] {

@@ -6,7 +6,6 @@ mod target;
 pub use sheet::{RecoverySheet, SheetError};
 pub use target::{
     BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, MailSettings, NotifyQuery, NotifySettings,
-    TimedBackupSchedule,
 };
 
 use crate::{time::Time, vm::Vm};

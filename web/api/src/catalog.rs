@@ -81,7 +81,7 @@ pub struct CatalogCheck {
 }
 
 /// The query of a check.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, IntoParams)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct CheckQuery {

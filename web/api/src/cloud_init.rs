@@ -40,10 +40,10 @@ pub struct CloudInit {
 pub struct CloudInitQuery {
     /// Give the VM a new instance id, so that cloud-init runs all its modules again at the next boot. Without this,
     /// only the modules that run at every boot apply the change.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rerun: bool,
     /// Only check the documents.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 

@@ -35,7 +35,7 @@ pub struct Finding {
     /// How to fix a problem. If it is a command, it can be copied as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
-    /// What was checked if `check` is `other`. Released clients reject or hide new values of `check`.
+    /// What was checked if `check` is `other`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     /// True if an administrator knows of this warning. Clients do not count it.

@@ -12,6 +12,8 @@ pub use describe::describe_vm;
 pub use json_schema::json_schema;
 
 use crate::{
+    firewall::NetRuleSpec,
+    forward::ForwardCreate,
     schema::{self, Firmware, RestartPolicy},
     template::{TemplateSelector, with_system},
     user_data::UserDataIn,
@@ -37,14 +39,12 @@ pub enum Document {
     /// A template, from which the disks of VMs are created.
     Template(TemplateDocument),
     Node(NodeDocument),
+    Forward(ForwardCreate),
+    Rule(NetRuleSpec),
 }
 
-/// The values of `kind` that [`Document`] has. Released programs match all its variants, so it gets no new ones.
-pub const KINDS: [&str; 3] = ["vm", "template", "node"];
-/// All values of `kind`. They are also the names of the lists in a file that groups its documents by kind (`[[vm]]`). The
-/// document of a forward is a [`ForwardCreate`](crate::forward::ForwardCreate), and that of a rule a
-/// [`NetRuleSpec`](crate::firewall::NetRuleSpec).
-pub const ALL_KINDS: [&str; 5] = [KINDS[0], KINDS[1], KINDS[2], "forward", "rule"];
+/// The values of `kind`. They are also the names of the lists in a file that groups its documents by kind (`[[vm]]`).
+pub const KINDS: [&str; 5] = ["vm", "template", "node", "forward", "rule"];
 
 vm_struct! {
     /// A virtual machine. For a new VM, missing fields have their defaults. An existing VM keeps its values for them.
@@ -165,7 +165,7 @@ fn no_template() -> TemplateSelector {
     TemplateName::none().into()
 }
 
-/// Exports of version 0.3 and before write that name, with a version of zeros.
+/// Users' files may have that name with a version of zeros.
 pub fn is_no_template(template: &TemplateSelector) -> bool {
     template.name == TemplateName::none()
 }

@@ -58,7 +58,7 @@ pub struct Event {
     /// The name of the person, if they signed in by single sign-on or created the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
-    /// The command that caused it, for example `create_vm`. Empty from an older server.
+    /// The command that caused it, for example `create_vm`.
     #[serde(default)]
     pub command: String,
     /// The object that it is about.

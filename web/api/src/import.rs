@@ -58,14 +58,14 @@ vm_struct! {
             /// Whether to leave it stopped.
             #[serde(default)]
             pub stopped: bool,
-            /// Whether it gets the time zone of the node, as Windows expects. Since feature level 3, as the next one.
+            /// Whether it gets the time zone of the node, as Windows expects.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub local_clock: bool,
             /// Its place in a start order. It gets the label `start-order` with this number, and starts after the VMs with
             /// the next lower one.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub start_order: Option<u32>,
-            /// Its description. Since feature level 4.
+            /// Its description.
             #[serde(default, skip_serializing_if = "String::is_empty")]
             pub description: String,
             /// Whether it is protected against deletion. Since feature level 5.
@@ -223,7 +223,7 @@ pub struct BlockHeader {
 }
 
 impl BlockHeader {
-    /// The number for Proxmox's volume with the UEFI variables. Since feature level 3, as the next one.
+    /// The number for Proxmox's volume with the UEFI variables.
     pub const VARIABLES: u32 = 1000;
     /// The number for its volume with the TPM's state.
     pub const TPM: u32 = 1001;

@@ -109,7 +109,7 @@ pub struct Migration {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(default, deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct EvacuateOptions {
+pub struct EvacuateQuery {
     /// Restart the guests that cannot move live.
     pub restart: bool,
     /// The node restores itself when its daemon starts again, unless it was cordoned before.
@@ -122,19 +122,8 @@ pub struct EvacuateOptions {
     /// The most bytes per second of each move.
     pub rate: Option<u64>,
     /// Stopped VMs stay on the node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leave_stopped: bool,
     /// How many VMs move at once, from 1 to 8. The default is 1.
     pub parallel: Option<u32>,
-}
-
-/// The part of [`EvacuateOptions`] that version 0.3 has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct EvacuateQuery {
-    /// See [`EvacuateOptions::restart`].
-    pub restart: bool,
-    /// See [`EvacuateOptions::at_shutdown`].
-    pub at_shutdown: bool,
-    /// See [`EvacuateOptions::only_automatic`].
-    pub only_automatic: bool,
 }

@@ -27,7 +27,7 @@ pub struct Node {
     /// The UDP address at which the other nodes reach it.
     #[schema(value_type = String)]
     pub address: SocketAddr,
-    /// SHA-256 of its public key, by which the other nodes recognise it. Older nodes omit it.
+    /// SHA-256 of its public key, by which the other nodes recognise it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub fingerprint: Option<Fingerprint>,
@@ -186,9 +186,9 @@ pub struct NodeUpdate {
 #[into_params(parameter_in = Query)]
 pub struct NodeRemoveQuery {
     /// Remove the node even if VMs are placed on it. They are lost with it.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Only check whether the node could be removed.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }

@@ -66,7 +66,7 @@ serde_by_text!(Limit);
 /// An item of a paginated list.
 pub trait Listed: DeserializeOwned {
     /// The key by which the list is sorted. It is unique for each item.
-    type Cursor: Ord + Clone + fmt::Display + FromStr<Err: fmt::Display>;
+    type Cursor: Ord + Clone + Serialize + fmt::Display + FromStr<Err: fmt::Display>;
 
     const PATH: &str;
 

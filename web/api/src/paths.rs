@@ -1,9 +1,10 @@
 //! The paths of the API: as templates for the router, and filled in for clients.
 //!
-//! All names and ids in paths consist of letters, digits, `-` and `.`, so nothing needs escaping.
+//! All names and ids in paths consist of letters, digits, `-` and `.`, so only other texts need escaping.
 
 use crate::select::ObjectName;
-use crate::task::TasksQuery;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
 use std::fmt::Display;
 use waifud_model::{
     ids::{TaskId, TokenId},
@@ -189,7 +190,7 @@ pub const VM_MIGRATION: &str = "/api/v1/vms/{name}/migration";
 pub const VM_REPLICA: &str = "/api/v1/vms/{name}/replica";
 /// `POST` (query [`FailoverQuery`](crate::replica::FailoverQuery)) gives a [`FailoverPlan`](crate::replica::FailoverPlan).
 pub const VM_FAILOVER: &str = "/api/v1/vms/{name}/failover";
-/// `POST` (query [`EvacuateOptions`](crate::migration::EvacuateOptions)) gives a [`Node`](crate::node::Node).
+/// `POST` (query [`EvacuateQuery`](crate::migration::EvacuateQuery)) gives a [`Node`](crate::node::Node).
 pub const NODE_EVACUATE: &str = "/api/v1/nodes/{name}/evacuate";
 /// `POST` gives a [`Node`](crate::node::Node).
 pub const NODE_RESTORE: &str = "/api/v1/nodes/{name}/restore";
@@ -340,8 +341,22 @@ pub fn task(id: TaskId) -> String {
     filled(TASK, id)
 }
 
-pub fn tasks(TasksQuery { all, running, id }: TasksQuery) -> String {
-    format!("{TASKS}?all={all}&running={running}{}", id.map(|id| format!("&id={id}")).unwrap_or_default())
+/// The path of something that a node has, such as [`DISK`]. `text` stays one segment, whatever its characters.
+pub fn on_node(template: &'static str, node: &NodeName, text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    filled(&filled(template, node), utf8_percent_encode(text, ESCAPED))
+}
+
+/// Adds the fields of a query type to a path.
+///
+/// A node refuses parameters that it does not know, so a parameter that 0.4.0 lacks must be skipped while it has its default.
+///
+/// # Panics
+/// If a field is a list or a struct, which the server could not parse either.
+#[expect(clippy::expect_used, reason = "it depends only on the type, and a request must not lose `dry_run`")]
+pub fn queried(path: &str, query: &impl Serialize) -> String {
+    let query = serde_urlencoded::to_string(query).expect("the fields of a query are plain values");
+    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 
 /// The path of one token: `template` is [`TOKEN`] or [`JOIN_TOKEN`].
@@ -352,6 +367,7 @@ pub fn token(template: &'static str, id: TokenId) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{agent::FileQuery, snapshot::CopyQuery, template::VersionUpload, vm_change::DeleteQuery};
 
     #[test]
     fn paths_are_filled_in() {
@@ -360,5 +376,24 @@ mod tests {
         assert_eq!(vm(VM_START, &name), "/api/v1/vms/web-1/start");
         assert_eq!(history(&"vm/web-1".parse().unwrap()), "/api/v1/history/vm/web-1");
         assert_eq!(token(JOIN_TOKEN, TokenId::from_random(1)), "/api/v1/cluster/join-tokens/0000000000000001");
+    }
+
+    #[test]
+    fn texts_are_escaped() {
+        let node = NodeName::new("n1").unwrap();
+        assert_eq!(on_node(DISK_COPY, &node, "a-1_b.raw/?# ä"), "/api/v1/disks/n1/a-1_b.raw%2F%3F%23%20%C3%A4/copy");
+        let query = FileQuery { path: Some("/a b&mode=7?#ä".to_owned()), mode: Some("640".to_owned()) };
+        assert_eq!(queried("/x", &query), "/x?path=%2Fa+b%26mode%3D7%3F%23%C3%A4&mode=640");
+    }
+
+    #[test]
+    fn queries_have_only_the_given_parameters() {
+        assert_eq!(queried("/x", &DeleteQuery::default()), "/x");
+        let to = VmName::new("b").unwrap();
+        let copy = CopyQuery { to, snapshot: None, stopped: true, active: false, dry_run: true };
+        assert_eq!(queried("/x", &copy), "/x?to=b&stopped=true&dry_run=true");
+        let query = "user=debian&arch=x86_64&least_cpu=x86-64-v2-AES&firmware=uefi&os=windows";
+        let upload: VersionUpload = serde_urlencoded::from_str(query).unwrap();
+        assert_eq!(queried("/x", &upload), format!("/x?{query}"));
     }
 }

@@ -1,4 +1,4 @@
-//! The settings of the cluster and of its nodes. They need feature level 4.
+//! The settings of the cluster and of its nodes.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

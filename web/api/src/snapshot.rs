@@ -81,8 +81,7 @@ pub struct VmDisks {
 /// A schedule of snapshots, for one VM or for labels. A request without `every` and `keep` ends it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = Schedule)]
-pub struct TimedSchedule {
+pub struct Schedule {
     /// The VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -100,7 +99,7 @@ pub struct TimedSchedule {
     #[schema(value_type = Option<String>)]
     pub keep: Option<Keep>,
     /// The time of day in the cluster's zone, perhaps with days: `03:00`, `mon-fri 22:30`. With it, `every` may be left out, and
-    /// `keep` counts local days. Since feature level 4.
+    /// `keep` counts local days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub at: Option<Times>,
@@ -109,31 +108,17 @@ pub struct TimedSchedule {
     pub next_at: Option<Time>,
 }
 
-impl TimedSchedule {
+impl Schedule {
     pub const fn terms(&self) -> waifud_model::storage::Terms {
         waifud_model::storage::Terms { every: self.every, keep: self.keep, at: self.at, verify_at: None }
     }
-}
-
-/// A [`TimedSchedule`] without its times, as programs for version 0.3 build it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Schedule {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub vm: Option<VmName>,
-    #[serde(default, skip_serializing_if = "Labels::is_empty")]
-    pub labels: Labels,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub every: Option<Interval>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep: Option<Keep>,
 }
 
 /// The query of the lists of schedules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct SchedulesQuery {
-    /// Whether they have their times of day and their next run. Clients of version 0.3 refuse those fields.
+    /// Whether they have their times of day and their next run. Programs for 0.4.0 that omit this may refuse those fields.
     #[serde(default)]
     pub times: bool,
 }
@@ -175,7 +160,7 @@ pub struct CopyQuery {
     #[serde(default)]
     pub stopped: bool,
     /// Let it get the connections of forwards and the rights of its labels at once. By default, a copy with labels is `passive`.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub active: bool,
     /// Only check whether it could be created.
     #[serde(default)]

@@ -2,7 +2,7 @@
 
 use crate::{
     time::Time,
-    token::{ApiToken, LimitedTokenCreate},
+    token::{ApiToken, ApiTokenCreate},
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -80,7 +80,7 @@ pub struct SsoRule {
     /// The group, exactly as the provider writes it.
     pub group: String,
     /// The role, scope and limits, as those of a token.
-    pub rights: LimitedTokenCreate,
+    pub rights: ApiTokenCreate,
     /// How many sessions have their rights from it.
     pub sessions: u32,
 }
@@ -95,7 +95,7 @@ pub struct SsoMap {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<u32>,
     /// The role, scope and limits, as those of a token; without `description` and `valid_seconds`.
-    pub rights: LimitedTokenCreate,
+    pub rights: ApiTokenCreate,
 }
 
 /// The query of `DELETE /cluster/sso/rules`.
@@ -106,7 +106,7 @@ pub struct SsoUnmapQuery {
     /// The group of the rule.
     pub group: String,
     /// Only say what would happen.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 

@@ -71,7 +71,7 @@ with_system! {
         /// SHA-256 of the published file.
         #[schema(value_type = String)]
         pub sha256: Sha256,
-        /// SHA-512 of the published file. Absent for versions from before feature level 2.
+        /// SHA-512 of the published file. Absent if it was not recorded.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<String>)]
         pub sha512: Option<Sha512>,
@@ -172,28 +172,6 @@ with_system! {
     } described by schema
 }
 
-/// A [`VersionDownload`] with a SHA-256 and nothing else.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TemplateAdd {
-    /// The http or https URL of the image.
-    pub url: String,
-    /// The SHA-256 that the image must have.
-    #[schema(value_type = String)]
-    pub sha256: Sha256,
-}
-
-/// A [`VersionUpload`] with at most a SHA-256.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct UploadQuery {
-    /// The SHA-256 that the image must have, if the client knows it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[param(value_type = Option<String>)]
-    pub sha256: Option<Sha256>,
-}
-
 /// The query of `DELETE /templates/{name}`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -204,7 +182,7 @@ pub struct TemplateQuery {
     #[param(value_type = Option<String>)]
     pub version: Option<VersionPrefix>,
     /// Only check whether it could be deleted.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 

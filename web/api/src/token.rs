@@ -76,7 +76,7 @@ pub struct JoinToken {
     pub creators: Vec<TokenId>,
 }
 
-/// An API token to create, without bridges and a quota. Programs write all its fields, so it gets no new ones.
+/// An API token to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApiTokenCreate {
@@ -94,29 +94,8 @@ pub struct ApiTokenCreate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     pub scope: Option<Labels>,
-}
-
-/// An API token to create.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = ApiTokenCreate)]
-pub struct LimitedTokenCreate {
-    /// Its role, which decides what it allows.
-    #[schema(value_type = schema::Role)]
-    pub role: Role,
-    /// What it is for.
-    #[serde(default)]
-    pub description: String,
-    /// For how many seconds it is valid. Without this it is valid until revoked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_seconds: Option<u64>,
-    /// The scope: the token gives access only to VMs that have all of these labels, and hides all others. Without a
-    /// scope it gives access to all VMs. The role admin cannot have a scope.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
-    pub scope: Option<Labels>,
     /// The bridges of hosts to which the token can connect VMs. A token with a scope can use no others; without a scope
-    /// it can use all that nodes offer. This and the limits below need a scope, and feature level 2 of the cluster.
+    /// it can use all that nodes offer. This and the limits below need a scope.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub bridges: Vec<BridgeName>,
@@ -124,17 +103,17 @@ pub struct LimitedTokenCreate {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, String>)]
     pub vlans: BTreeMap<BridgeName, VlanSet>,
-    /// The devices that the token can give to VMs. This and `vlans` need feature level 3.
+    /// The devices that the token can give to VMs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub devices: Vec<DeviceName>,
     /// The ports of the hosts and the floating addresses that the token can forward, such as `8000-8099` or
-    /// `192.168.1.50`. This needs feature level 4.
+    /// `192.168.1.50`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub forwards: Vec<Grant>,
-    /// The most that the token's new VMs may reach: `all`, `internet` or `none`. This and `max_life` need feature level 4. From
-    /// level 5, the default for an operator with a scope and without bridges is the internet and the VMs of the scope.
+    /// The most that the token's new VMs may reach: `all`, `internet` or `none`. From feature level 5, the default for an
+    /// operator with a scope and without bridges is the internet and the VMs of the scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String)]
     pub outside: Option<Outside>,
@@ -159,25 +138,14 @@ pub struct LimitedTokenCreate {
     pub max_disk: Option<ByteSize>,
 }
 
-impl LimitedTokenCreate {
-    /// Whether its VMs reach only the internet and each other, unless it has `outside`.
-    pub fn is_confined_by_default(&self) -> bool {
-        self.role == Role::Operator && self.scope.is_some() && self.bridges.is_empty() && self.vlans.is_empty()
-    }
-
-    /// Whether that default applies.
-    pub fn reaches_scope(&self) -> bool {
-        self.outside.is_none() && self.is_confined_by_default()
-    }
-}
-
-impl From<ApiTokenCreate> for LimitedTokenCreate {
-    fn from(ApiTokenCreate { role, description, valid_seconds, scope }: ApiTokenCreate) -> Self {
+impl ApiTokenCreate {
+    /// A token without a scope and limits, which is valid until revoked.
+    pub fn new(role: Role) -> Self {
         Self {
             role,
-            description,
-            valid_seconds,
-            scope,
+            description: String::new(),
+            valid_seconds: None,
+            scope: None,
             bridges: Vec::new(),
             vlans: BTreeMap::new(),
             devices: Vec::new(),
@@ -189,6 +157,16 @@ impl From<ApiTokenCreate> for LimitedTokenCreate {
             max_memory: None,
             max_disk: None,
         }
+    }
+
+    /// Whether its VMs reach only the internet and each other, unless it has `outside`.
+    pub fn is_confined_by_default(&self) -> bool {
+        self.role == Role::Operator && self.scope.is_some() && self.bridges.is_empty() && self.vlans.is_empty()
+    }
+
+    /// Whether that default applies.
+    pub fn reaches_scope(&self) -> bool {
+        self.outside.is_none() && self.is_confined_by_default()
     }
 }
 
@@ -283,7 +261,7 @@ pub struct ApiToken {
     pub max_disk: Option<ByteSize>,
 }
 
-impl From<ApiToken> for LimitedTokenCreate {
+impl From<ApiToken> for ApiTokenCreate {
     /// A request for a token with the same rights.
     fn from(token: ApiToken) -> Self {
         let request = Self {

@@ -97,7 +97,7 @@ vm_struct! {
             #[serde(default)]
             pub instance_id: String,
             /// The identity of its guest. A backup that is restored over the VM, or after its deletion, has another `id` and
-            /// the same `guest_id`. Nodes before version 0.4 leave it out.
+            /// the same `guest_id`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub guest_id: Option<VmId>,

@@ -216,7 +216,7 @@ pub struct ReinitQuery {
     #[param(value_type = Option<String>)]
     pub template: Option<TemplateSelector>,
     /// Only show what would happen.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 
@@ -226,13 +226,13 @@ pub struct ReinitQuery {
 #[into_params(parameter_in = Query)]
 pub struct DeleteQuery {
     /// Only show what would happen.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// Delete the disks immediately, so that the deletion cannot be undone.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub now: bool,
     /// Also delete the files of disks outside the pools. This implies `now`, and is only for administrators.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disks: bool,
 }
 
@@ -242,7 +242,7 @@ pub struct DeleteQuery {
 #[into_params(parameter_in = Query)]
 pub struct DryRunQuery {
     /// Only show what would happen.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 

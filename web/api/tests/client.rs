@@ -36,6 +36,7 @@ use waifud_api::{
     page::{Limit, PageQuery},
     paths,
     problem::ProblemCode,
+    template::VersionUpload,
     token::JoinTokenCreate,
 };
 use waifud_model::{
@@ -229,12 +230,13 @@ async fn upload_sends_whole_file_and_reports_progress() {
         assert_eq!(all, 1_000_000);
         is_done.store(done, Ordering::Relaxed);
     };
-    client.upload_template(&name, None, file.path(), progress).await.unwrap();
+    let upload = VersionUpload::default();
+    client.upload_version(&name, &upload, file.path(), progress).await.unwrap();
     assert_eq!(got.all(), [(None, "1000000".to_owned(), 1_000_000)]);
     assert_eq!(sent.load(Ordering::Relaxed), 1_000_000);
 
     let absent =
-        client.upload_template(&name, None, std::path::Path::new("/nonexistent/x"), |_, _| {}).await.unwrap_err();
+        client.upload_version(&name, &upload, std::path::Path::new("/nonexistent/x"), |_, _| {}).await.unwrap_err();
     assert!(matches!(absent, ClientError::File { .. }));
 }
 

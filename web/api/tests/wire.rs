@@ -12,7 +12,7 @@ use waifud_api::{
     net::{MeshEnd, Net, NetPeer, NetPeerCreate, NodeNet},
     node::{Node, NodeRole, Resources},
     problem::NodeEvidence,
-    template::{Template, TemplateAdd, TemplateVersion},
+    template::{Template, TemplateVersion, VersionDownload},
     time::Time,
     token::{ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated},
     user_data::UserDataIn,
@@ -171,7 +171,8 @@ fn template_json_is_stable() {
           ]
         }"#]],
     );
-    let add = TemplateAdd { url: "https://cloud.debian.org/x.qcow2".to_owned(), sha256: Sha256([2; 32]) };
+    let url = "https://cloud.debian.org/x.qcow2".to_owned();
+    let add = VersionDownload { url, sha256: Some(Sha256([2; 32])), ..VersionDownload::default() };
     check(
         &add,
         expect![[r#"
@@ -201,7 +202,7 @@ fn cluster_json_is_stable() {
             applied: Some(812),
             version: None,
         }],
-        feature_level: 1,
+        feature_level: 4,
         state: StateDigest { index: 812, digest: Blake3([3; 32]) },
         advice: vec![Advice {
             silent_node: None,
@@ -232,7 +233,7 @@ fn cluster_json_is_stable() {
                   "version": null
                 }
               ],
-              "feature_level": 1,
+              "feature_level": 4,
               "state": {
                 "index": 812,
                 "digest": "0303030303030303030303030303030303030303030303030303030303030303"
@@ -316,9 +317,6 @@ fn token_json_is_stable() {
           }
         }"#]],
     );
-    let first = r#"{"id":"0000000000000006","description":"","role":"viewer","expires_at":null,"created_at":"2025-10-09T08:53:20.000Z"}"#;
-    let first: ApiToken = serde_json::from_str(first).unwrap();
-    assert_eq!((first.bridges, first.max_cpus), (None, None), "the answer of a released server");
     assert_eq!(serde_json::from_str::<JoinTokenCreate>("{}").unwrap(), JoinTokenCreate::default());
     let create: ApiTokenCreate = serde_json::from_str(r#"{"role":"viewer"}"#).unwrap();
     assert_eq!((create.role, create.valid_seconds), (Role::Viewer, None));

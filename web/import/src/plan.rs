@@ -119,41 +119,6 @@ impl Plan {
         Ok(Self { notes: notes(machine, &vm), disks: disks.collect(), guessed, vm })
     }
 
-    /// The request without what a cluster takes only from feature level 3 on.
-    fn of_second_level(&self) -> VmImport {
-        let (os, vlans, boot_order) = Default::default();
-        VmImport {
-            local_clock: false,
-            start_order: None,
-            secure_boot: false,
-            tpm: false,
-            os,
-            vlans,
-            boot_order,
-            ..self.vm.clone()
-        }
-    }
-
-    pub fn needs_third_level(&self, machine: &Machine) -> bool {
-        self.vm != self.of_second_level() || !machine.firmware_volumes.is_empty()
-    }
-
-    /// A card that has VLANs keeps them, so that the cluster refuses it: the guest must not get into the untagged LAN.
-    pub fn keep_to_second_level(&mut self, machine: &mut Machine) {
-        self.vm = VmImport { vlans: self.vm.vlans.clone(), ..self.of_second_level() };
-        machine.firmware_volumes.clear();
-        let note = "its clock shows UTC, and it keeps no Hyper-V interfaces, TPM, UEFI variables, Secure Boot, boot order or start \
-                    order; to keep them, first run waifuctl cluster upgrade";
-        self.notes.push(note.to_owned());
-    }
-
-    /// Leaves out what a cluster takes only from feature level 4 on.
-    pub fn keep_to_third_level(&mut self) {
-        if !std::mem::take(&mut self.vm.description).is_empty() {
-            self.notes.push("its description is not kept; to keep it, first run waifuctl cluster upgrade".to_owned());
-        }
-    }
-
     /// Leaves out what a cluster takes only from feature level 5 on.
     pub fn keep_to_fourth_level(&mut self) {
         if std::mem::take(&mut self.vm.protected) {

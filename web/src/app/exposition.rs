@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fmt::Write as _};
 /// A text format for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exposition {
-    /// Also for clients that do not say what they accept, as in the first release.
+    /// Also for clients that do not say what they accept.
     OpenMetrics,
     /// The format 0.0.4.
     Text,

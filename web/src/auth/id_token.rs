@@ -1,12 +1,12 @@
 //! Checks an ID token: its signature (RFC 7515), and that it is for this sign-in (OpenID Connect Core, 3.1.3.7). Pure.
 //!
-//! Only algorithms with a public key are accepted, and the key must be of the algorithm's kind.
+//! Only algorithms with a public key are accepted. `jsonwebtoken` verifies the signature, and that the key is of the
+//! algorithm's kind. Its `decode` and `JwkSet` are not used: they refuse padded base64 and the algorithm name `Ed25519`
+//! (RFC 9864), and `decode` reads the system's clock.
 
 use crate::problem::cut;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use ring::signature::{
-    self as ring_sig, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
-};
+use jsonwebtoken::{Algorithm, DecodingKey, crypto};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -17,23 +17,12 @@ pub(super) const LEEWAY: Duration = Duration::from_mins(2);
 
 pub(crate) type Claims = Map<String, Value>;
 
-enum Scheme {
-    Rsa(&'static RsaParameters),
-    /// With the name of its curve.
-    Curve(&'static str, &'static dyn VerificationAlgorithm),
-}
-
-fn scheme(algorithm: &str) -> Option<Scheme> {
-    Some(match algorithm {
-        "RS256" => Scheme::Rsa(&ring_sig::RSA_PKCS1_2048_8192_SHA256),
-        "RS384" => Scheme::Rsa(&ring_sig::RSA_PKCS1_2048_8192_SHA384),
-        "RS512" => Scheme::Rsa(&ring_sig::RSA_PKCS1_2048_8192_SHA512),
-        "PS256" => Scheme::Rsa(&ring_sig::RSA_PSS_2048_8192_SHA256),
-        "ES256" => Scheme::Curve("P-256", &ring_sig::ECDSA_P256_SHA256_FIXED),
-        "ES384" => Scheme::Curve("P-384", &ring_sig::ECDSA_P384_SHA384_FIXED),
-        "EdDSA" | "Ed25519" => Scheme::Curve("Ed25519", &ring_sig::ED25519),
-        _ => return None,
-    })
+fn algorithm(name: &str) -> Option<Algorithm> {
+    match name {
+        "RS256" | "RS384" | "RS512" | "PS256" | "ES256" | "ES384" | "EdDSA" => name.parse().ok(),
+        "Ed25519" => Some(Algorithm::EdDSA),
+        _ => None,
+    }
 }
 
 /// The public keys of a provider (RFC 7517).
@@ -64,24 +53,25 @@ impl Keys {
     }
 
     pub(super) fn has_usable(&self) -> bool {
-        self.for_signatures().any(|key| key.kty == "RSA" || ["P-256", "P-384", "Ed25519"].contains(&key.crv.as_str()))
+        self.for_signatures().any(|key| key.usable().is_some())
     }
 }
 
 impl Key {
-    fn verifies(&self, scheme: &Scheme, message: &[u8], signature: &[u8]) -> bool {
-        let [n, e, x, y] = [&self.n, &self.e, &self.x, &self.y].map(|part| decoded(part).unwrap_or_default());
-        match *scheme {
-            Scheme::Rsa(parameters) if self.kty == "RSA" => {
+    fn usable(&self) -> Option<DecodingKey> {
+        let [x, y] = [&self.x, &self.y].map(|part| part.trim_end_matches('='));
+        match (self.kty.as_str(), self.crv.as_str()) {
+            ("RSA", _) => {
                 // Some providers put a zero in front, as in a signed number.
-                let n = n.strip_prefix(&[0]).unwrap_or(&n);
-                RsaPublicKeyComponents { n, e: &e }.verify(parameters, message, signature).is_ok()
+                let n: Vec<u8> = decoded(&self.n)?.into_iter().skip_while(|byte| *byte == 0).collect();
+                let e = decoded(&self.e)?;
+                // RFC 7518 demands 2048 bits; the library accepts 1024.
+                (n.len() * 8 >= 2048).then(|| DecodingKey::from_rsa_raw_components(&n, &e))
             }
-            Scheme::Curve(curve, algorithm) if self.crv == curve => {
-                let point = if self.kty == "EC" { [vec![4], x, y].concat() } else { x };
-                UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()
-            }
-            _ => false,
+            ("EC", "P-256" | "P-384") => DecodingKey::from_ec_components(x, y).ok(),
+            // The library panics on a shorter key.
+            (_, "Ed25519") if decoded(x)?.len() == 32 => DecodingKey::from_ed_components(x).ok(),
+            _ => None,
         }
     }
 }
@@ -182,13 +172,14 @@ pub(super) fn signed(token: &str, keys: &Keys) -> Result<Claims, Refusal> {
     if alg.eq_ignore_ascii_case("none") || signature.is_empty() {
         return Err(Refusal::Unsigned);
     }
-    let scheme = scheme(&alg).ok_or_else(|| Refusal::Algorithm(cut(&alg)))?;
+    let algorithm = algorithm(&alg).ok_or_else(|| Refusal::Algorithm(cut(&alg)))?;
     let message = format!("{header}.{payload}");
-    let signature = decoded(signature).ok_or(Refusal::Malformed)?;
+    let signature = signature.trim_end_matches('=');
     let mut fitting = keys
         .for_signatures()
-        .filter(|key| (kid.is_none() || key.kid == kid) && key.alg.as_ref().is_none_or(|own| *own == alg));
-    if fitting.any(|key| key.verifies(&scheme, message.as_bytes(), &signature)) {
+        .filter(|key| (kid.is_none() || key.kid == kid) && key.alg.as_ref().is_none_or(|own| *own == alg))
+        .filter_map(Key::usable);
+    if fitting.any(|key| crypto::verify(signature, message.as_bytes(), &key, algorithm).unwrap_or(false)) {
         parsed(payload)
     } else {
         Err(Refusal::Signature)
@@ -215,4 +206,28 @@ fn decoded(part: &str) -> Option<Vec<u8>> {
 
 fn parsed<T: DeserializeOwned>(part: &str) -> Result<T, Refusal> {
     decoded(part).and_then(|json| serde_json::from_slice(&json).ok()).ok_or(Refusal::Malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The tokens were signed with Python's `cryptography`. The key set also has keys of unknown kinds and broken ones.
+    #[test]
+    fn only_accepted_algorithms_and_keys_verify() {
+        #[derive(Deserialize)]
+        struct Samples {
+            accepted: Map<String, Value>,
+            refused: Map<String, Value>,
+        }
+        let file = include_str!("id_token/samples.json");
+        let keys: Keys = serde_json::from_str(file).unwrap();
+        let samples: Samples = serde_json::from_str(file).unwrap();
+        for (case, token) in samples.accepted {
+            assert_eq!(signed(token.as_str().unwrap(), &keys).err(), None, "{case}");
+        }
+        for (case, token) in samples.refused {
+            assert_eq!(signed(token.as_str().unwrap(), &keys), Err(Refusal::Signature), "{case}");
+        }
+    }
 }

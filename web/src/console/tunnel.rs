@@ -19,6 +19,7 @@ use tokio::{
     io::{AsyncWriteExt as _, ReadHalf, WriteHalf, copy, split},
     time::timeout,
 };
+use waifud_api::headers::VM_ID;
 use waifud_control::error::ControlError;
 use waifud_model::{ids::NodeId, name::NodeName, vm::Vm};
 
@@ -63,10 +64,7 @@ pub(crate) async fn pass_whole(
     let (parts, body) = request.into_parts();
     // The connection to the peer needs a path, even if the client sent an absolute URI.
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    let mut headers = http::HeaderMap::new();
-    let path = crate::request::vm_ref::for_owner(app, &vm, path, &mut headers);
-    let mut passed = http::Request::builder().method(parts.method).uri(path);
-    passed.headers_mut().into_iter().for_each(|passed| passed.extend(headers.clone()));
+    let mut passed = http::Request::builder().method(parts.method).uri(path).header(VM_ID, vm.id.to_string());
     let vm = vm.name;
     for name in &PASSED {
         for value in parts.headers.get_all(name) {

@@ -18,7 +18,6 @@ use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
     command::{Command, Reply, SetCloudDefaults, SetCloudInit},
     ids::VmId,
-    level,
     scope::Scope,
     vm::Vm,
 };
@@ -65,7 +64,7 @@ pub(crate) async fn preview(
     let warnings = documents::of_vm(&cloud_init, found.as_ref().ok().map(|(vm, _)| &vm.spec.cloud_init), unchecked)?;
     let (vm, _) = found.map_err(ControlError::Missing)?;
     let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
-    propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_set_cloud_init(&set)).await?;
+    propose::dry_run(&app.consensus, scope, move |view| view.try_set_cloud_init(&set)).await?;
     Ok((vm.id, saved(&vm, warnings)))
 }
 

@@ -26,7 +26,7 @@ use waifud_control::{
     error::ControlError,
     propose::{self, Author, expect, vm_of},
 };
-use waifud_model::{change::VmChange, command::Command, level, name::NodeName};
+use waifud_model::{change::VmChange, command::Command, name::NodeName};
 
 pub(crate) async fn run(
     app: &App,
@@ -70,8 +70,7 @@ pub(crate) async fn run(
     };
     // A file that gets its old name back stays marked as detached.
     let (id, tried) = (vm.id, change.clone());
-    propose::dry_run(&app.consensus, &author.scope, level::FIRST, move |view| view.try_change(id, &tried, None))
-        .await?;
+    propose::dry_run(&app.consensus, &author.scope, move |view| view.try_change(id, &tried, None)).await?;
     let renamed = app.disks.rename(&file, vm.id, added).await.map_err(Failure::Disks)?;
     let command = Command::ChangeVm { vm: vm.id, change: Box::new(change), expect: Some(vm.generation) };
     match author.propose(&app.consensus, command).await {

@@ -47,7 +47,7 @@ pub(super) fn of_vm(
 }
 
 /// Checks the SSH keys of a VM. Everybody who may see the VM sees its keys, so a private one must not be stored, and is
-/// not repeated here. Anything else that is no key only causes a warning, because older versions accepted it.
+/// not repeated here. Anything else that is no key only causes a warning, because programs for 0.4.0 may send it.
 fn keys(keys: &[String]) -> Result<Vec<String>, Failure> {
     if let Some(index) = keys.iter().position(|key| has_private_key(key)) {
         let why = format!("key {} is a private key, or a part of one; it was not stored", index + 1);

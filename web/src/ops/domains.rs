@@ -20,7 +20,6 @@ use waifud_control::{
 use waifud_model::{
     command::{Command, CreateVm},
     ids::VmId,
-    level,
     name::DiskName,
     node::Node,
     storage::StorageCommand,
@@ -70,7 +69,7 @@ pub(crate) async fn import(
     };
     if query.dry_run {
         let preview = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
-        propose::dry_run(&app.consensus, &author.scope, level::SECOND, move |view| view.try_import(&create)).await?;
+        propose::dry_run(&app.consensus, &author.scope, move |view| view.try_import(&create)).await?;
         return shown(app, &author.scope, Done::unchanged(&app.consensus, preview)).await;
     }
     let committed = author.propose(&app.consensus, Command::Storage(StorageCommand::Import(Box::new(create)))).await?;
@@ -89,8 +88,7 @@ pub(crate) async fn release(
     let expect = expect.0.or(Some(vm.generation));
     let repeated = author.replay(&app.consensus).await?;
     if repeated.is_none() {
-        propose::dry_run(&app.consensus, &author.scope, level::SECOND, move |view| view.try_release(id, expect))
-            .await?;
+        propose::dry_run(&app.consensus, &author.scope, move |view| view.try_release(id, expect)).await?;
     }
     let (domain, mut changes) = match app.domains.plan_release(&vm).await {
         Err(_) if repeated.is_some() => {

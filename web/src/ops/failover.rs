@@ -15,7 +15,7 @@ use crate::{
 use axum::body::{Body, to_bytes};
 use std::time::Duration;
 use waifud_api::{
-    migration::{MigrationPlan, Obstacle},
+    migration::{MigrateQuery, MigrationPlan, Obstacle},
     paths,
     problem::{Problem, ProblemCode},
     replica::{FailoverPlan, FailoverQuery},
@@ -30,7 +30,6 @@ use waifud_control::{
 use waifud_model::{
     command::Command,
     failover::{FailoverPolicy, FenceRights},
-    level,
     migration::MigrationCommand,
     name::NodeName,
     placement::{NO_LIBVIRT, NodeRejection},
@@ -57,7 +56,7 @@ pub(crate) async fn find(
     let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
         let id = vm.id;
-        propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+        propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
         if !failover::is_on_ceph(app, &vm).await? {
             let (name, detail) = (&vm.name, format!("{} has no replica, and not all its disks are on Ceph", vm.name));
             let remedy =
@@ -107,7 +106,7 @@ pub(crate) async fn run(
     IfMatch(expect): IfMatch,
 ) -> Result<Done<FailoverPlan>, Failure> {
     let (id, name, to, observed) = (vm.id, &vm.name, &app.name, app.observed());
-    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
     let owner_answers = observed.takes_part(vm.node) && place::answers(app, vm.node).await;
     // A node that this run of the daemon has never heard counts as silent since the start.
     let started = observed.seen(app.node).map(|own| own.since.plus(STARTS_WITHIN));
@@ -188,7 +187,9 @@ pub(crate) async fn obstacles(app: &App, caller: &Caller, vm: &Vm, is_move: bool
         return of_node.chain(guest).map(doctor).collect();
     }
     let ask = async {
-        let path = format!("{}?to={}&restart=true&dry_run=true", paths::vm(paths::VM_MIGRATE, &vm.name), app.name);
+        let query =
+            MigrateQuery { to: Some(app.name.clone()), restart: true, dry_run: true, ..MigrateQuery::default() };
+        let path = paths::queried(&paths::vm(paths::VM_MIGRATE, &vm.name), &query);
         let request = http::Request::post(path).header(HOPS, "1").body(Body::empty()).ok()?;
         let body = to_bytes(app.forward(vm.node, caller, request).await.ok()?.into_body(), ANSWER_MAX).await.ok()?;
         let refusal = |_| serde_json::from_slice(&body).map(|problem: Problem| vec![doctor(problem.detail)]);

@@ -14,7 +14,6 @@ use waifud_model::{
     command::Command,
     firewall::{Allow, Rule, RuleCommand, Source, spelled},
     labels::Labels,
-    level,
     token::Role,
     vm::{Vm, VmSpec},
 };
@@ -41,9 +40,7 @@ pub(crate) async fn change(
         _ => return Err(field("give either rules to add or ids to delete").into()),
     };
     let (actor, tried) = (author.actor.clone(), command.clone());
-    let changed =
-        propose::dry_run(&app.consensus, &author.scope, level::FOURTH, move |view| view.try_rules(&actor, &tried))
-            .await?;
+    let changed = propose::dry_run(&app.consensus, &author.scope, move |view| view.try_rules(&actor, &tried)).await?;
     let before = Seen::read(app, &author.scope).await?;
     let ids: BTreeSet<_> = changed.iter().map(Rule::id).collect();
     let mut rules: Vec<_> = before.rules.iter().filter(|rule| !ids.contains(&rule.id())).cloned().collect();

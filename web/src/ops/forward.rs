@@ -24,7 +24,6 @@ use waifud_model::{
     command::{Command, CreateVm},
     forward::{Forward, ForwardCommand, ForwardTarget, PortRange, Ports, Protocol, is_global},
     ids::{ForwardId, NodeId},
-    level,
     name::NodeName,
     token::Role,
     vm::Vm,
@@ -119,7 +118,6 @@ fn conflict(code: ProblemCode, detail: String, remedy: &str) -> Failure {
 
 async fn resolve(app: &App, caller: &Caller, request: ForwardCreate) -> Result<Forward, Failure> {
     let ForwardCreate { vm, labels, cluster, mut ports, at, from } = request;
-    app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let target = match (vm, labels, cluster) {
         (Some(name), None, false) => {
             ForwardTarget::Vm(find(app, &caller.scope, name.into()).await?.map_err(ControlError::Missing)?.0.id)
@@ -161,7 +159,7 @@ async fn check(
 ) -> Result<Vec<String>, Failure> {
     let (actor, tried) = (caller.actor.clone(), forward.clone());
     let rule = move |view: &View<'_>| view.try_forward(&actor, &tried, replace, new_vm.as_ref());
-    propose::dry_run(&app.consensus, &caller.scope, level::FOURTH, rule).await?;
+    propose::dry_run(&app.consensus, &caller.scope, rule).await?;
     let new = forward.clone();
     let read = app.consensus.read(move |view| {
         let is_ours = |other: &Forward| other.at == new.at && (new.at.is_some() || other.overlaps(&new));
@@ -273,8 +271,7 @@ async fn ask(app: &App, caller: &Caller, node: NodeId, query: ObstacleQuery) -> 
     if node == app.node {
         return own_obstacle(app, caller, query).await.ok();
     }
-    let what = query.at.map(|at| format!("at={at}")).or(query.ports.map(|ports| format!("ports={ports}")))?;
-    list_of(app, caller, node, &format!("{}?{what}&global={}", paths::NET_OBSTACLE, query.global)).await
+    list_of(app, caller, node, &paths::queried(paths::NET_OBSTACLE, &query)).await
 }
 
 pub(crate) async fn own_obstacle(app: &App, caller: &Caller, query: ObstacleQuery) -> Result<ForwardObstacle, Failure> {
@@ -285,7 +282,7 @@ pub(crate) async fn own_obstacle(app: &App, caller: &Caller, query: ObstacleQuer
     let from = global.then(Default::default).into_iter().collect();
     let forward = Forward { target: ForwardTarget::Labels(Default::default()), at, ports, from };
     let (actor, tried) = (caller.actor.clone(), forward.clone());
-    propose::dry_run(&app.consensus, &caller.scope, level::FOURTH, move |view| view.try_grant(&actor, &tried)).await?;
+    propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_grant(&actor, &tried)).await?;
     let holders = at.map(|at| app.observed().macs_of_holders(at, &BTreeSet::new())).unwrap_or_default();
     let found = app.hardware.forward_obstacle(forward, holders).await.map_err(|why| {
         tracing::warn!(why, "could not check the ports or the address of a forward");

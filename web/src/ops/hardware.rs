@@ -12,7 +12,6 @@ use waifud_model::{
     change::VmChange,
     hardware::{Baseline, CpuModel, Firmware, MachineType},
     ids::NodeId,
-    level,
     name::{DiskName, NodeName, PoolName},
     node::Arch,
     placement::{NodeRejection, PlacementError, lacking_hardware},
@@ -25,10 +24,9 @@ pub(super) fn least_cpu(model: &CpuModel, version: &TemplateVersion) -> Option<B
     if model.named().is_some() { model.baseline() } else { version.guest().least_cpu }
 }
 
-/// Refuses a baseline that is too low for the image, or that some nodes may not know.
-pub(super) fn check_model(app: &App, model: &CpuModel, version: &TemplateVersion) -> Result<(), Failure> {
+/// Refuses a baseline that is too low for the image.
+pub(super) fn check_model(model: &CpuModel, version: &TemplateVersion) -> Result<(), Failure> {
     let Some(baseline) = model.baseline() else { return Ok(()) };
-    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     let Some(least) = version.guest().least_cpu.filter(|least| *least > baseline) else { return Ok(()) };
     let why = format!("{} does not start on {model}; set the CPU model {}", version.template, model.at_least(least));
     Err(ControlError::Field { field: "cpu_model", why }.into())
@@ -117,7 +115,7 @@ async fn check_on_owner(
     machine: MachineType,
     version: Option<&TemplateVersion>,
 ) -> Result<(), Failure> {
-    version.into_iter().try_for_each(|version| check_model(app, model, version))?;
+    version.into_iter().try_for_each(|version| check_model(model, version))?;
     let owner = vm.node;
     let Some(owner) = app.consensus.read(move |view| view.node(owner)).await? else { return Ok(()) };
     let has = owner.capacity.arch;

@@ -18,7 +18,7 @@ use waifud_control::{
     ports::Survey,
     propose::{self, Author, Done, vm_of},
 };
-use waifud_model::{command::Command, ids::TaskId, level, migration::MigrationCommand, reject::Reject, vm::Vm};
+use waifud_model::{command::Command, ids::TaskId, migration::MigrationCommand, reject::Reject, vm::Vm};
 
 pub(crate) async fn run(
     app: &App,
@@ -37,7 +37,7 @@ pub(crate) async fn run(
     }
 
     let id = vm.id;
-    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
     let (plan, migration) = plan(app, author, vm, query, planned).await?;
     match migration {
         _ if query.dry_run => Ok(Done::unchanged(&app.consensus, plan)),
@@ -68,7 +68,7 @@ pub(crate) async fn cancel(
     }
     let (vm, _) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let id = vm.id;
-    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
 
     let current = vm.moves.current.as_ref().ok_or_else(|| about(&vm, Reject::MigrationChanged(id)))?;
     let committed =

@@ -1,12 +1,7 @@
 //! The CPUs, memory and root disk that a new VM gets unless it asks for others.
 
 use waifud_api::vm::{StatedDefaults, VmCreate};
-use waifud_model::{
-    level,
-    size::ByteSize,
-    template::{ImageFormat, TemplateVersion},
-    vm::VmSpec,
-};
+use waifud_model::{size::ByteSize, template::TemplateVersion, vm::VmSpec};
 
 /// A system with its makers' minimum: CPUs, and GiB of memory and of disk.
 #[derive(Debug, Clone, Copy)]
@@ -21,9 +16,9 @@ const APPLIANCES: [(&str, Needs); 3] = [
 ];
 
 impl Needs {
-    pub(super) fn of(version: &TemplateVersion, is_windows: bool, feature_level: u32) -> Option<Self> {
+    pub(super) fn of(version: &TemplateVersion, is_windows: bool) -> Option<Self> {
         let appliance = APPLIANCES.into_iter().find(|(name, _)| version.template.as_str().starts_with(name));
-        is_windows.then_some(WINDOWS).or(appliance.filter(|_| feature_level >= level::FOURTH).map(|(_, needs)| needs))
+        is_windows.then_some(WINDOWS).or(appliance.map(|(_, needs)| needs))
     }
 
     pub(super) fn warning(self, spec: &VmSpec) -> Option<String> {
@@ -34,16 +29,13 @@ impl Needs {
     }
 }
 
-/// Before feature level 4, only the disk of an installer follows its system.
 pub(super) fn sizes(
     needs: Option<Needs>,
     (request, stated): (&VmCreate, StatedDefaults),
     version: &TemplateVersion,
-    feature_level: u32,
 ) -> (u32, ByteSize, ByteSize) {
-    let if_left = |is_left: bool| needs.filter(|_| is_left && feature_level >= level::FOURTH);
-    let of_disk = if_left(true).or(needs.filter(|_| version.format == ImageFormat::Iso));
-    let disk = of_disk.map_or(VmCreate::default_disk(), |Needs(.., disk)| ByteSize::gib(disk));
+    let if_left = |is_left: bool| needs.filter(|_| is_left);
+    let disk = needs.map_or(VmCreate::default_disk(), |Needs(.., disk)| ByteSize::gib(disk));
     let memory = if_left(stated.leaves_memory).map(|Needs(_, _, memory, _)| ByteSize::gib(memory));
     (
         if_left(stated.leaves_cpus).map_or(request.cpus, |Needs(_, cpus, ..)| cpus),

@@ -11,7 +11,7 @@ use crate::{
     view,
 };
 use std::time::Duration;
-use waifud_api::{migration::EvacuateOptions, node as wire};
+use waifud_api::{migration::EvacuateQuery, node as wire};
 use waifud_consensus::RemovalError;
 use waifud_control::{
     error::ControlError,
@@ -48,8 +48,8 @@ pub(crate) async fn cordon(
 const PARALLEL_MAX: u32 = 8;
 
 /// The evacuation that these options ask of a node.
-pub(crate) async fn evacuation(app: &App, of: &NodeName, options: EvacuateOptions) -> Result<Evacuation, Failure> {
-    let EvacuateOptions { restart, at_shutdown, only_automatic, to, rate, leave_stopped, parallel } = options;
+pub(crate) async fn evacuation(app: &App, of: &NodeName, options: EvacuateQuery) -> Result<Evacuation, Failure> {
+    let EvacuateQuery { restart, at_shutdown, only_automatic, to, rate, leave_stopped, parallel } = options;
     let refuse = |field, why: String| Err(ControlError::Field { field, why }.into());
     let rate = rate.map(ByteSize::bytes);
     if rate.is_some_and(|rate| rate < RATE_MIN) {

@@ -29,9 +29,7 @@ use waifud_control::{
     ports::{BackupsError, OwnerDetails, StorageError},
     propose::dry_run,
 };
-use waifud_model::{
-    hardware::Firmware, level, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm,
-};
+use waifud_model::{hardware::Firmware, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm};
 
 /// How long to wait for the owner. It must not noticeably delay a person who looks at ten VMs.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -117,13 +115,13 @@ impl OwnerRequest {
         let scope = caller.scope.clone();
         let (vm, owner) =
             app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(ControlError::Missing)?;
-        let vm = dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_owner(vm)).await?;
+        let vm = dry_run(&app.consensus, &caller.scope, move |view| view.try_owner(vm)).await?;
         self.about(&vm).answer_on(caller, Some(owner), |app| work(app, vm)).await
     }
 
     /// Makes another node act on this VM, whichever has its name by then.
     pub(crate) fn about(mut self, vm: &Vm) -> Self {
-        self.path = vm_ref::for_owner(&self.app, vm, &self.path, &mut self.headers);
+        vm_ref::pin(vm.id, &mut self.headers);
         self
     }
 

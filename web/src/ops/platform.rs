@@ -31,11 +31,9 @@ pub(super) fn choose(
 }
 
 /// Gives a new VM the defaults that depend on no node.
-pub(super) fn equip(hardware: &mut Hardware, feature_level: u32, stated: StatedDefaults) {
-    if feature_level >= level::FOURTH {
-        hardware.multiqueue = stated.multiqueue.unwrap_or(true);
-        hardware.generation_id = stated.generation_id.unwrap_or(true);
-    }
+pub(super) fn equip(hardware: &mut Hardware, stated: StatedDefaults) {
+    hardware.multiqueue = stated.multiqueue.unwrap_or(true);
+    hardware.generation_id = stated.generation_id.unwrap_or(true);
 }
 
 /// Adds both kinds of defaults to the change of an existing VM.

@@ -19,7 +19,6 @@ use waifud_model::{
     command::Command,
     failover::NODES_MIN,
     ids::TaskId,
-    level,
     migration::MigrationCommand,
     name::NodeName,
     node::Node,
@@ -50,11 +49,13 @@ pub(crate) async fn begin(
     author: &Author,
     query: &RebootQuery,
 ) -> Result<Done<wire::Reboot>, Failure> {
-    app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     if let Some(earlier) = author.replay(&app.consensus).await? {
         return Ok(Done { index: earlier.index, replayed: true, value: power::last_reboot(app).await? });
     }
     let (all, last) = app.consensus.read(|view| Ok((view.nodes()?, view.reboot()?))).await?;
+    if all.is_empty() {
+        return Err(ControlError::NotInitialised.into());
+    }
     if last.is_some_and(|last| last.is_running()) {
         let remedy = "waifuctl cluster status shows how far it is, and waifuctl cluster reboot --cancel ends it";
         return Err(refusal(ProblemCode::InUse, "hosts are being rebooted already".to_owned(), remedy.to_owned()));

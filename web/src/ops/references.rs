@@ -4,7 +4,6 @@ use crate::{app::App, problem::Failure, request::vm_ref::VmRef};
 use waifud_api::vm_change::VmUpdate;
 use waifud_control::error::ControlError;
 use waifud_model::{
-    level,
     name::{Names, VmName},
     reject::Reject,
     scope::Scope,
@@ -27,7 +26,7 @@ pub(super) async fn check_start_order(
     had: &Names<VmName>,
     wanted: &Names<VmName>,
 ) -> Result<(), Failure> {
-    if scope.is_whole() || app.consensus.check_level(level::FOURTH).is_err() {
+    if scope.is_whole() {
         return Ok(());
     }
     let Some(name) = unknown(app, scope, wanted.difference(had).cloned().collect()).await?.pop() else { return Ok(()) };

@@ -14,7 +14,6 @@ use waifud_api::{
 };
 use waifud_control::{
     error::{ControlError, refusal::for_migration},
-    moves::unaware_sharer,
     placement::{
         candidates::{self, Need},
         judge,
@@ -48,16 +47,11 @@ pub(crate) async fn set(
     }
     let (mut vm, _) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let id = vm.id;
-    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
     let replica = match &query {
         Some(query) => Some(wanted(app, &vm, query, planned).await?),
         None => None,
     };
-    if let Some(Replica { node, .. }) = replica.as_ref().or(vm.moves.replica.as_ref())
-        && let Some((detail, remedy)) = unaware_sharer(app, &vm, *node).await?
-    {
-        return Err(ControlError::Conflict { code: ProblemCode::Invalid, detail, remedy }.into());
-    }
     let names_node = query.as_ref().is_some_and(|query| query.to.is_some());
     let relocates = names_node && vm.moves.replica.is_some() && app.consensus.check_level(level::FIFTH).is_ok();
     if query.is_some_and(|query| query.dry_run) {
@@ -66,13 +60,10 @@ pub(crate) async fn set(
             None => vm.moves.replica.clone_from(&replica),
         }
         let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, replica.as_ref());
-        propose::dry_run(&app.consensus, &author.scope, level::THIRD, rule).await?;
+        propose::dry_run(&app.consensus, &author.scope, rule).await?;
         let actor = author.actor.clone();
         let tried = vm.clone();
-        propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| {
-            view.try_replica_limits(&actor, &tried)
-        })
-        .await?;
+        propose::dry_run(&app.consensus, &author.scope, move |view| view.try_replica_limits(&actor, &tried)).await?;
         return shown(app, &author.scope, Done::unchanged(&app.consensus, vm)).await;
     }
     let command = Command::Migration(match replica {
@@ -115,8 +106,8 @@ pub(super) async fn choose(
 ) -> Result<(NodeId, NodeName), Failure> {
     if let Some(to) = to.clone() {
         let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(ControlError::Missing)?;
-        // The state's rule refuses these with its own words.
-        if node.id == vm.node || (vm.moves.replica.is_some() && app.consensus.check_level(level::FOURTH).is_err()) {
+        // The state's rule refuses this with its own words.
+        if node.id == vm.node {
             return Ok((node.id, node.name));
         }
         if let Some(old) = vm.moves.replica.as_ref().filter(|_| app.observed().alive(vm.node).is_none()) {

@@ -18,7 +18,6 @@ use waifud_control::{
 use waifud_model::{
     backup,
     command::Command,
-    level,
     name::TargetName,
     storage::{CHAINED_SNAPSHOTS_MAX, KeepRule, Retention, Rule, RuleChange, ScheduleTarget, Series, StorageCommand},
     time::Timestamp,
@@ -102,7 +101,7 @@ async fn find(
 ) -> Result<Vec<Smaller>, Failure> {
     let (now, scope) = (app.clock.now(), caller.scope.clone());
     let found = app.consensus.read(move |view| {
-        let mut owners = if view.level()? < level::THIRD { Vec::new() } else { choose(view)? };
+        let mut owners = choose(view)?;
         owners.retain(|vm| {
             vm.as_ref().map_or(scope.is_whole(), |vm| vm.phase == Phase::Live && scope.has(&vm.spec.labels))
         });

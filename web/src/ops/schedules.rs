@@ -24,24 +24,20 @@ use waifud_model::{
 };
 
 /// The schedules of the VMs in a scope, and all schedules by label. With their times only if `now` is given.
-pub(crate) fn list(
-    view: &View<'_>,
-    scope: &Scope,
-    now: Option<Timestamp>,
-) -> Result<Vec<wire::TimedSchedule>, ReadError> {
+pub(crate) fn list(view: &View<'_>, scope: &Scope, now: Option<Timestamp>) -> Result<Vec<wire::Schedule>, ReadError> {
     let mut found = Vec::new();
     let zone = view.settings()?.time_zone;
     for schedule in view.schedules()? {
         let next_at = now.map(|now| schedule.rule(&zone).run_after(now, zones()).into());
         let Schedule { target, every, keep, at } = schedule;
         let (every, keep, at) = (Some(every), Some(keep), now.and(at).map(|at| at.times));
-        let shown = wire::TimedSchedule { vm: None, labels: Labels::default(), every, keep, at, next_at };
+        let shown = wire::Schedule { vm: None, labels: Labels::default(), every, keep, at, next_at };
         found.extend(match target {
-            ScheduleTarget::Labels(labels) => Some(wire::TimedSchedule { labels, ..shown }),
+            ScheduleTarget::Labels(labels) => Some(wire::Schedule { labels, ..shown }),
             ScheduleTarget::Vm(id) => view
                 .vm(id)?
                 .filter(|vm| scope.has(&vm.spec.labels))
-                .map(|vm| wire::TimedSchedule { vm: Some(vm.name), ..shown }),
+                .map(|vm| wire::Schedule { vm: Some(vm.name), ..shown }),
         });
     }
     found.sort_by(|a, b| a.vm.cmp(&b.vm));
@@ -52,7 +48,7 @@ pub(crate) fn list(
 pub(crate) async fn vms_of(
     app: &App,
     scope: &Scope,
-    request: &wire::TimedSchedule,
+    request: &wire::Schedule,
     headers: &HeaderMap,
 ) -> Result<ScheduleTarget, Failure> {
     match (request.vm.clone(), request.labels.is_empty()) {
@@ -70,9 +66,9 @@ pub(crate) async fn set(
     app: &App,
     author: &Author,
     target: ScheduleTarget,
-    request: wire::TimedSchedule,
+    request: wire::Schedule,
     query: wire::ScheduleQuery,
-) -> Result<Done<wire::TimedSchedule>, Failure> {
+) -> Result<Done<wire::Schedule>, Failure> {
     let all = app.consensus.read(|view| view.all_schedules()).await?;
     let old = all.snapshots.iter().find(|old| old.target == target);
     let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: None });
@@ -80,9 +76,9 @@ pub(crate) async fn set(
         Some(Timetable { every, keep, at, .. }) => {
             let schedule = Schedule { target, every, keep, at };
             let command = StorageCommand::SetSchedule(app.consensus.read(move |view| check(view, schedule)).await??);
-            (command, wire::TimedSchedule { every: Some(every), keep: Some(keep), next_at: None, ..request })
+            (command, wire::Schedule { every: Some(every), keep: Some(keep), next_at: None, ..request })
         }
-        None => (StorageCommand::DeleteSchedule(target), wire::TimedSchedule { next_at: None, ..request }),
+        None => (StorageCommand::DeleteSchedule(target), wire::Schedule { next_at: None, ..request }),
     };
     Ok(propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, |_| Some(shown))?)
 }

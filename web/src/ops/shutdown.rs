@@ -11,7 +11,7 @@ use waifud_api::{
     problem::NodeEvidence,
 };
 use waifud_control::{error::ControlError, power::shutdown, propose::Author};
-use waifud_model::{ids::NodeId, level, node::Node, reboot::RebootCommand};
+use waifud_model::{ids::NodeId, node::Node, reboot::RebootCommand};
 
 /// The header that tells a node which nodes go off with it.
 const NODES: &str = "waifu-shutdown-nodes";
@@ -30,10 +30,12 @@ pub(crate) async fn begin(
     author: &Author,
     query: &ShutdownQuery,
 ) -> Result<Shutdown, Failure> {
-    app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let within = within(query)?;
     let (all, mut nodes, mut result) =
         (app.consensus.read(|view| view.nodes()).await?, Vec::new(), Shutdown::default());
+    if all.is_empty() {
+        return Err(ControlError::NotInitialised.into());
+    }
     for (host, node) in power::of_hosts(app, caller, &all).await.into_iter().zip(all) {
         let reason = match host {
             Some(host) if host.may_power_off => {
@@ -52,7 +54,7 @@ pub(crate) async fn begin(
     if !matches!(recorded, Ok(Ok(_))) {
         tracing::warn!(actor = ?author.actor, "the cluster shuts down without a record of that, because it has no quorum");
     }
-    let path = format!("{}?within={}", paths::CLUSTER_SHUTDOWN, within.as_secs());
+    let path = paths::queried(paths::CLUSTER_SHUTDOWN, query);
     let result = pass_on(app, caller, &nodes, (Method::POST, &path), result).await;
     // A host without guests goes off at once, and must not take the request with it.
     if nodes.iter().any(|node| node.id == app.node) {

@@ -14,7 +14,6 @@ use waifud_model::{
     command::Command,
     digest::Blake3,
     ids::SnapshotId,
-    level,
     name::{PoolName, SnapshotName},
     reject::Reject,
     storage::{PoolHealth, StorageCommand, StorageEvent},
@@ -84,8 +83,6 @@ pub(crate) async fn note(
     name: SnapshotName,
     note: String,
 ) -> Result<Done<Snapshot>, Failure> {
-    // A node of 0.2.0 would drop the note when it next writes the description.
-    app.consensus.check_level(level::THIRD).map_err(ControlError::Propose)?;
     change::check_text("note", &note).map_err(ControlError::rejected)?;
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
     let noted = app.storage.note_snapshot(job(author, vm), found.id, note).await.map_err(failure_of(vm))?;
@@ -135,10 +132,8 @@ pub(crate) async fn restore(
     let OwnSnapshot { id: snapshot, disks, .. } = find_complete(app, vm, &name).await?;
     let id = vm.id;
     let command = StorageCommand::Restore { vm: id, snapshot, name, disks: Box::new(disks.clone()), expect };
-    let after = propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| {
-        view.try_restore(id, &disks, expect)
-    })
-    .await?;
+    let after =
+        propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_restore(id, &disks, expect)).await?;
     within_limits(app, caller, id, Some(vm.spec.clone()), after.spec.clone()).await?;
     let Some(author) = author else { return shown(app, &caller.scope, Done::unchanged(&app.consensus, after)).await };
     app.storage.pin(vm, snapshot).await.map_err(failure_of(vm))?;

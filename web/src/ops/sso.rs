@@ -138,7 +138,7 @@ pub(crate) async fn unmap(
 
 async fn settings_after(app: &App, author: &Author, command: &SsoCommand) -> Result<Sso, Failure> {
     let command = command.clone();
-    Ok(propose::dry_run(&app.consensus, &author.scope, level::FOURTH, move |view| view.try_sso(&command)).await?)
+    Ok(propose::dry_run(&app.consensus, &author.scope, move |view| view.try_sso(&command)).await?)
 }
 
 pub(crate) async fn change(

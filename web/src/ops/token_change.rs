@@ -3,7 +3,7 @@
 use super::join_token_create::log_time;
 use crate::{app::App, auth::api_secret::ApiSecret, problem::Failure, view};
 use std::time::Duration;
-use waifud_api::token::{ApiTokenCreated, LimitedTokenCreate};
+use waifud_api::token::{ApiTokenCreate, ApiTokenCreated};
 use waifud_control::{
     error::ControlError,
     ports::draw,
@@ -32,7 +32,7 @@ const VALID_MAX: u64 = 100 * 365 * 86_400;
 pub(crate) async fn create(
     app: &App,
     author: &Author,
-    request: LimitedTokenCreate,
+    request: ApiTokenCreate,
 ) -> Result<Done<ApiTokenCreated>, Failure> {
     if request.description.chars().count() > DESCRIPTION_MAX || request.description.chars().any(char::is_control) {
         let why = format!("at most {DESCRIPTION_MAX} characters, none of them control characters");
@@ -67,8 +67,8 @@ pub(crate) async fn create(
     Ok(Done { index, replayed: false, value: ApiTokenCreated { token: secret.to_string(), info } })
 }
 
-/// The scope and the limits of a new token. Before feature level 2, tokens had no limits.
-pub(super) fn rights(app: &App, request: &LimitedTokenCreate) -> Result<(Scope, Option<TokenLimits>), Failure> {
+/// The scope and the limits of a new token.
+pub(super) fn rights(app: &App, request: &ApiTokenCreate) -> Result<(Scope, Option<TokenLimits>), Failure> {
     // A script with an accidentally empty list must not get a token for all VMs.
     if request.scope.as_ref().is_some_and(Labels::is_empty) {
         let why = "at least one label; leave it out for all VMs".to_owned();
@@ -90,8 +90,7 @@ pub(super) fn rights(app: &App, request: &LimitedTokenCreate) -> Result<(Scope, 
             disk: request.max_disk,
         },
     };
-    let is_scoped = request.scope.is_some() && app.consensus.applied().borrow().level >= level::SECOND;
-    let limits = (is_scoped || limits != TokenLimits::default()).then_some(limits);
+    let limits = (request.scope.is_some() || limits != TokenLimits::default()).then_some(limits);
     Ok((request.scope.clone().map(Scope::new).unwrap_or_default(), limits))
 }
 

@@ -35,7 +35,6 @@ use waifud_model::{
     host::DeviceSource,
     ids::{Generation, VmId},
     labels::Labels,
-    level,
     limits::TokenLimits,
     name::{self, NodeName, VmName},
     reject::Reject,
@@ -103,7 +102,7 @@ pub(crate) async fn preview_reinit(
     let (mut vm, node, image) = fresh_image(app, scope, &name, template).await?;
     let id = vm.id;
     vm.spec.image = image.clone();
-    propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_recreate(id, &image, expect.0)).await?;
+    propose::dry_run(&app.consensus, scope, move |view| view.try_recreate(id, &image, expect.0)).await?;
     limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await
 }
 
@@ -188,8 +187,7 @@ pub(crate) async fn preview_delete(
     let (vm, node) = find(app, scope, name).await?.map_err(ControlError::Missing)?;
     keep_replica(app, &vm, &node, now)?;
     let id = vm.id;
-    let level = Command::DeleteVm { vm: id, expect: expect.0, now }.level();
-    propose::dry_run(&app.consensus, scope, level, move |view| view.try_delete(id, expect.0)).await?;
+    propose::dry_run(&app.consensus, scope, move |view| view.try_delete(id, expect.0)).await?;
     limit_to_scope(app, scope, view::vm(&vm, node, &app.observed())).await
 }
 
@@ -276,10 +274,8 @@ async fn complete(app: &App, scope: &Scope, change: &mut VmChange, vm: &Vm, upgr
             change.memory_max = Patch::Clear;
         }
     }
-    // Since feature level 2 the cluster chooses a maximum memory for new VMs, which must not limit later changes.
-    if app.consensus.applied().borrow().level >= level::SECOND {
-        change.outgrow_memory_max(&vm.spec);
-    }
+    // The cluster chooses a maximum memory for new VMs, which must not limit later changes.
+    change.outgrow_memory_max(&vm.spec);
     Ok(())
 }
 
@@ -301,8 +297,8 @@ pub(crate) async fn preview_update(
     let labels = change.labels.applied(&vm.spec.labels).unwrap_or_else(|_| vm.spec.labels.clone());
     let losses = lost_protection::all(app, &vm, &labels, is_in_lan).await?;
     let (id, before) = (vm.id, vm.spec);
-    let level = change.level();
-    let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));
+    app.consensus.check_level(change.level()).map_err(ControlError::Propose)?;
+    let tried = propose::dry_run(&app.consensus, scope, move |view| view.try_change(id, &change, expect.0));
     let (vm, mut changes) = tried.await?;
     if let Some(change) = changes.iter_mut().find(|change| change.field == "start_after") {
         let hidden = hidden(app, scope, &before.start_after).await?;

@@ -74,7 +74,7 @@ pub(crate) async fn to_vm(
     let limits = limits(app, &caller.actor).await?;
     let create = |disks: &DiskSet| {
         let mut spec = disks.applied(vm.spec.clone(), Generation::FIRST);
-        spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
+        spec.leave_template(version.as_ref());
         spec.protected = false;
         spec.passive = !query.active && is_passive(app, &spec);
         if !limits.lets_reach(&caller.scope, &spec.also_reaches) {
@@ -115,7 +115,7 @@ pub(crate) async fn to_vm(
     };
     let planned = create(&disks);
     let preview = planned.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
-    propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&planned)).await?;
+    propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_create(&planned)).await?;
     within_limits(app, caller, id, None, preview.spec.clone()).await?;
     if query.dry_run {
         return shown(app, &author.scope, Done::unchanged(&app.consensus, preview)).await;

@@ -97,7 +97,7 @@ pub(crate) async fn run(
                 return replayed(app, done, &observed, warnings).await;
             }
         }
-        if tries > 1 && request.node.is_none() && app.consensus.check_level(level::THIRD).is_ok() {
+        if tries > 1 && request.node.is_none() {
             command.beside_at_most = Some(turn.beside_at_most());
         }
         match author.try_propose(&app.consensus, Command::CreateVm(Box::new(command))).await? {
@@ -135,9 +135,8 @@ pub(crate) async fn preview(
     let create = create(app, caller, turn.vm, &request, plan.spec, decision.node).await?;
     let record = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
     let (id, spec) = (create.id, create.spec.clone());
-    let level = Command::CreateVm(Box::new(create.clone())).level();
     let of_forwards = forward::check_for_new(app, caller, &create).await?;
-    propose::dry_run(&app.consensus, &caller.scope, level, move |view| view.try_create(&create)).await?;
+    propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_create(&create)).await?;
     planned.create(decision.node, &spec, request.start);
     within_life(app, caller, record).await?;
     within_limits(app, caller, id, None, spec).await?;
@@ -216,11 +215,9 @@ async fn decide(
     });
     let (mut version, cds) = found.await??;
     version.system.os = stated.os.or(version.system.os);
-    hardware::check_model(app, &request.cpu_model, &version)?;
+    hardware::check_model(&request.cpu_model, &version)?;
     let mut plan = plan(app, (request, stated), &version, cds)?;
-    let needed = if request.address.is_some() { level::THIRD } else { settings::level_of(&plan.spec) };
-    app.consensus.check_level(needed).map_err(ControlError::Propose)?;
-    let level = app.consensus.applied().borrow().level;
+    app.consensus.check_level(settings::level_of(&plan.spec)).map_err(ControlError::Propose)?;
     if !plan.spec.failover.is_manual() {
         waifud_control::failover::check_fence(app, &plan.spec, FenceRights::All).await?;
     }
@@ -228,7 +225,7 @@ async fn decide(
     let (mut candidates, nodes) = candidates::all(app, &plan.spec, need).await?;
     // A new VM has no replica.
     for node in nodes.iter().filter(|_| !plan.spec.failover.is_manual()) {
-        let misfit = plan.spec.failover_misfit(&node.pools, level, false);
+        let misfit = plan.spec.failover_misfit(&node.pools, false);
         candidates
             .iter_mut()
             .filter(|one| one.id == node.id)
@@ -242,13 +239,13 @@ async fn decide(
     let placed = place::on_answering_node(app, &plan.spec, &mut candidates, choose).await;
     let decision = placed.map_err(ControlError::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
-        complete(&mut plan, request, chosen, &Platform::common(&nodes), level);
+        complete(&mut plan, request, chosen, &Platform::common(&nodes));
     }
     // Windows needs no documents for that, and an installer would offer the disk with them as a target.
     let hardware = &mut plan.spec.hardware;
-    hardware.lan_dhcp = level >= level::FOURTH && hardware.os.is_other() && version.format != ImageFormat::Iso;
-    platform::equip(hardware, level, stated);
-    if level >= level::FIFTH
+    hardware.lan_dhcp = hardware.os.is_other() && version.format != ImageFormat::Iso;
+    platform::equip(hardware, stated);
+    if app.consensus.check_level(level::FIFTH).is_ok()
         && stated.virtio_mem.is_none()
         && plan.spec.hardware.os.suits_virtio_mem(plan.spec.cloud_init.datasource)
     {
@@ -266,16 +263,12 @@ async fn decide(
     Ok((plan, decision))
 }
 
-/// Fills in the defaults that depend on the nodes. Before feature level 2 there were none.
-fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Platform, feature_level: u32) {
-    if feature_level < level::SECOND {
-        return;
-    }
+/// Fills in the defaults that depend on the nodes.
+fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Platform) {
     let spec = &mut plan.spec;
     spec.hardware.neutral_uuid = true;
-    // An installer may be one of Windows.
-    let may_be_windows = !spec.hardware.os.is_other() || spec.hardware.cd.is_some();
-    spec.hardware.one_socket = feature_level == level::THIRD || (feature_level > level::THIRD && may_be_windows);
+    // Windows uses few sockets, and an installer may be one of Windows.
+    spec.hardware.one_socket = !spec.hardware.os.is_other() || spec.hardware.cd.is_some();
     // Installers and Windows often lack the balloon driver, so they would keep all of the maximum.
     // So would a guest with a PCI device.
     let Hardware { memory_max, cd, os, devices, .. } = &spec.hardware;
@@ -302,9 +295,8 @@ fn plan(
 ) -> Result<Plan, Failure> {
     let (image, installs) = (image_of(version), version.format == ImageFormat::Iso);
     let is_windows = [Some(request.os), version.system.os].contains(&Some(GuestOs::Windows));
-    let level = app.consensus.applied().borrow().level;
-    let needs = super::needs::Needs::of(version, is_windows, level);
-    let (cpus, memory, disk) = super::needs::sizes(needs, (request, stated), version, level);
+    let needs = super::needs::Needs::of(version, is_windows);
+    let (cpus, memory, disk) = super::needs::sizes(needs, (request, stated), version);
     // A VM that is created from an installer gets it as its CD.
     let cd = cd.as_ref().or(installs.then_some(version));
     let drivers = drivers.or(usual_drivers.filter(|_| is_windows && installs && request.drivers_cd.is_none()));

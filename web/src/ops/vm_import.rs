@@ -63,13 +63,10 @@ pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<wir
 pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Result<Plan, Failure> {
     // A missing quorum is better reported before the upload than after it.
     app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
-    // An older node would refuse the request when it is passed on.
     let mut spec = spec_of(import)?;
-    let needed = if import.local_clock || import.start_order.is_some() { level::THIRD } else { level::SECOND };
-    let needed = if import.description.is_empty() { needed } else { level::FOURTH };
-    let needed = if import.protected { level::FIFTH } else { needed };
-    app.consensus.check_level(needed.max(settings::level_of(&spec))).map_err(ControlError::Propose)?;
-    spec.hardware.one_socket = app.consensus.check_level(level::THIRD).is_ok();
+    // A node of 0.4.0 would refuse the field `protected` when the request is passed on.
+    let needed = if import.protected { level::FIFTH } else { settings::level_of(&spec) };
+    app.consensus.check_level(needed).map_err(ControlError::Propose)?;
     windows::spell_zone(app, &mut spec.hardware.time_zone)?;
     if import.local_clock && spec.hardware.time_zone.is_none() {
         spec.hardware.time_zone = app.hardware.time_zone();
@@ -89,7 +86,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         let node = (chosen.capacity.arch, &chosen.platform);
         platform::choose(&mut spec.hardware, &import.cpu_model, None, node, &Platform::common(&nodes));
     }
-    platform::equip(&mut spec.hardware, app.consensus.applied().borrow().level, Default::default());
+    platform::equip(&mut spec.hardware, Default::default());
     super::vm_change::limits(app, &caller.actor).await?.confine(&caller.scope, &mut spec);
     let create = CreateVm {
         id: VmId::from_random(draw(app.random.as_ref())),
@@ -104,7 +101,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         address: None,
     };
     let tried = create.clone();
-    propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&tried)).await?;
+    propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_create(&tried)).await?;
     within_limits(app, caller, create.id, None, create.spec.clone()).await?;
     let owner = app.consensus.read(move |view| view.node(node)).await?;
     let owner = owner.ok_or(ControlError::Internal("the chosen node is gone"))?;
@@ -147,7 +144,7 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
             imported: None,
             inherited: Default::default(),
             drivers_cd: None,
-            one_socket: false,
+            one_socket: true,
             lan_dhcp: false,
         } copied hardware from import
     };

@@ -19,7 +19,7 @@ use crate::{
 use axum::body::Body;
 use http::{HeaderMap, Request, Response, header};
 use std::time::Duration;
-use waifud_api::{headers, paths, vm as wire};
+use waifud_api::{headers, paths, vm as wire, vm_change::GraceQuery};
 use waifud_consensus::ProposeError;
 use waifud_control::{
     error::ControlError,
@@ -28,7 +28,6 @@ use waifud_control::{
 };
 use waifud_model::{
     command::Command,
-    level,
     observed::VmState,
     reject::Reject,
     scope::Scope,
@@ -126,7 +125,7 @@ async fn alone(
     app.consensus.read(move |view| view.try_power(id, expect.0)).await?.map_err(|reject| about(vm, reject))?;
     if change.desired == Desired::Running && !has_stopped_alone(app).await? {
         let vm = vm.clone();
-        propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_start(&vm)).await?;
+        propose::dry_run(&app.consensus, scope, move |view| view.try_start(&vm)).await?;
     }
     match app.reconciler.power(vm, change.desired, change.grace).await {
         Ok(()) => Ok(()),
@@ -164,8 +163,8 @@ async fn pass_on(
         Desired::Stopped => paths::VM_STOP,
         Desired::Paused => paths::VM_PAUSE,
     };
-    let query = grace.filter(|_| desired == Desired::Stopped).map(|seconds| format!("?grace={seconds}"));
-    let uri = format!("{}{}", paths::vm(path, &vm.name), query.unwrap_or_default());
+    let grace = if desired == Desired::Stopped { grace } else { None };
+    let uri = paths::queried(&paths::vm(path, &vm.name), &GraceQuery { grace });
     let mut request = Request::post(uri).header(HOPS, "1").header(headers::VM_ID, vm.id.to_string());
     for name in [headers::IDEMPOTENCY_KEY, headers::IF_MATCH, header::ACCEPT.as_str()] {
         if let Some(value) = given.get(name) {

@@ -11,7 +11,7 @@ use crate::{
     problem::Failure,
     request::{
         forward::{HOPS, at_node},
-        vm_ref::VmRef,
+        vm_ref::{self, VmRef},
     },
     view,
 };
@@ -19,8 +19,6 @@ use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
 use waifud_api::{
     disk::{HostDisk, HostDisks},
-    headers::VM_ID,
-    paths,
     problem::ProblemCode,
 };
 use waifud_control::{
@@ -31,7 +29,6 @@ use waifud_model::{
     command::Command,
     firewall::Service,
     forward::Forward,
-    level,
     name::VmName,
     reject::Reject,
     vm::{Desired, Vm},
@@ -62,19 +59,8 @@ pub(crate) async fn run(
     };
     let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(ControlError::Missing)?;
     if node.id != app.node {
-        let mut path = path.to_owned();
-        if app.observed().seen(node.id).is_none_or(|seen| seen.level.level < level::THIRD) {
-            let last = disks.iter().rfind(|disk| disk.node == node.name && disk.vm.as_ref() == Some(&name));
-            if to.is_some() || last.is_some_and(|last| last.vm_id != id) {
-                let detail =
-                    format!("{} runs a version that restores only the last {name}, under that name", node.name);
-                let remedy = format!("upgrade waifud on {}", node.name);
-                return Err(ControlError::Conflict { code: ProblemCode::Invalid, detail, remedy }.into());
-            }
-            path = paths::vm(paths::VM_UNDELETE, &name);
-        }
-        headers.extend(id.to_string().parse().map(|id| (http::HeaderName::from_static(VM_ID), id)));
-        return at_node(app, caller, &node, Method::POST, path, &headers, WORK_WITHIN).await;
+        vm_ref::pin(id, &mut headers);
+        return at_node(app, caller, &node, Method::POST, path.to_owned(), &headers, WORK_WITHIN).await;
     }
     // The retention time restarts, so that the disks are not deleted during the restore.
     let Some(was) = app.disks.renew(id).await.map_err(Failure::Disks)? else {

@@ -195,30 +195,11 @@ fn put(headers: &mut HeaderMap, tag: String) {
     }
 }
 
-/// The client library of the first release reads the whole tag as the generation.
-fn is_first_release(headers: &HeaderMap) -> bool {
-    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"waifud-api/0.1."))
-}
-
-/// The layer that takes the ids of VMs out of the tags for that library.
-pub(crate) async fn for_first_release(request: Request, next: Next) -> Response {
-    let wants_generation = is_first_release(request.headers());
-    let mut response = next.run(request).await;
-    if wants_generation
-        && let Ok(Some(tags)) = tags(response.headers(), header::ETAG)
-        && let Some(of_vm) = tags.iter().find(|tag| vm_in(tag).is_some())
-    {
-        tag(response.headers_mut(), desired(of_vm));
-    }
-    response
-}
-
 /// The layer around JSON routes. It adds an `ETag` to every answer to a read, and answers 304 if the client already
 /// has it.
 pub(crate) async fn layer(request: Request, next: Next) -> Response {
     let known = known(request.headers());
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    let wants_generation = is_first_release(request.headers());
     let response = next.run(request).await;
     let json = |kind: &HeaderValue| kind.to_str().is_ok_and(|kind| kind.ends_with("json"));
     if !reads || response.status() != StatusCode::OK || !response.headers().get(header::CONTENT_TYPE).is_some_and(json)
@@ -232,7 +213,6 @@ pub(crate) async fn layer(request: Request, next: Next) -> Response {
             return Failure::from(ControlError::Internal("an answer is incomplete")).into_response();
         };
         match parts.extensions.remove::<Shown>() {
-            Some(Shown(desired)) if wants_generation => tag(&mut parts.headers, self::desired(&desired)),
             Some(Shown(desired)) => put(&mut parts.headers, format!("\"{desired}-{}\"", short(&bytes))),
             None => tag_whole(&mut parts.headers, &Whole::of(&bytes)),
         }

@@ -304,7 +304,7 @@ mod tests {
     fn wrong_types_keep_their_status() {
         let read = |json: &str| parse::<Body>(json.as_bytes()).unwrap_err();
         assert!(matches!(read(r#"{"name":1}"#), Failure::Control(ControlError::Fields { is_syntax: false, .. })));
-        // serde_json calls this a syntax error, so released servers answered 400.
+        // serde_json calls this a syntax error, so the answer is 400.
         assert!(matches!(
             read(r#"{"name":"a","key":"b","power":5}"#),
             Failure::Control(ControlError::Fields { is_syntax: true, .. })

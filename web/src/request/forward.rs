@@ -18,7 +18,7 @@ pub(crate) const WHILE_ALIVE: Duration = Duration::MAX;
 /// The largest answer accepted. One VM in JSON needs much less, even with many labels and keys.
 pub(crate) const ANSWER_MAX: usize = 1 << 20;
 
-/// Reads a list that each node has only for itself. None if the node does not answer, or is too old to have it.
+/// Reads a list that each node has only for itself. None if the node does not answer.
 pub(crate) async fn list_of<T: DeserializeOwned>(app: &App, caller: &Caller, node: NodeId, path: &str) -> Option<T> {
     /// Ten thousand disks need less.
     const LIST_MAX: usize = 16 << 20;

@@ -11,7 +11,7 @@ use axum::extract::FromRequestParts;
 use http::{HeaderMap, request::Parts};
 use std::{fmt::Display, str::FromStr};
 use waifud_api::headers::VM_ID;
-use waifud_model::{ids::VmId, level, name::VmName, vm::Vm};
+use waifud_model::{ids::VmId, name::VmName};
 
 #[derive(Debug, Clone)]
 pub(crate) struct VmRef {
@@ -68,10 +68,7 @@ impl<T: FromStr<Err: Display>> FromRequestParts<App> for VmPart<T> {
     }
 }
 
-/// Makes a request about `vm` ready for its owner. Returns its path, which has a name if the owner knows no ids.
-pub(crate) fn for_owner(app: &App, vm: &Vm, path: &str, headers: &mut HeaderMap) -> String {
-    let id = vm.id.to_string();
-    headers.extend(id.parse().map(|id| (http::HeaderName::from_static(VM_ID), id)));
-    let knows_ids = app.observed().seen(vm.node).is_some_and(|seen| seen.level.level >= level::THIRD);
-    if knows_ids { path.to_owned() } else { path.replace(&id, vm.name.as_str()) }
+/// Makes the node that gets a request act on this VM, whichever has its name by then.
+pub(crate) fn pin(vm: VmId, headers: &mut HeaderMap) {
+    headers.extend(vm.to_string().parse().map(|id| (http::HeaderName::from_static(VM_ID), id)));
 }

@@ -24,8 +24,7 @@ use axum::{
 use http::{HeaderMap, StatusCode, header};
 use waifud_api::{
     backup::{
-        BackupTarget, BackupTargetQuery, BackupTargetSet, NotifyQuery, NotifySettings, RecoverySheet,
-        TimedBackupSchedule,
+        BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifyQuery, NotifySettings, RecoverySheet,
     },
     snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
 };
@@ -126,7 +125,7 @@ pub(super) async fn prune(
 
 /// List the schedules of backups.
 #[utoipa::path(get, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "list_backup_schedules", params(SchedulesQuery),
-    responses((status = 200, body = Vec<TimedBackupSchedule>)))]
+    responses((status = 200, body = Vec<BackupSchedule>)))]
 pub(super) async fn schedules(
     _: WholeViewer,
     State(app): State<App>,
@@ -138,13 +137,13 @@ pub(super) async fn schedules(
 
 /// Set, change or end a schedule of backups. There is one for the same VMs and target.
 #[utoipa::path(put, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "set_backup_schedule",
-    params(ScheduleQuery), request_body = TimedBackupSchedule, responses((status = 200, body = TimedBackupSchedule)))]
+    params(ScheduleQuery), request_body = BackupSchedule, responses((status = 200, body = BackupSchedule)))]
 pub(super) async fn set_schedule(
     Operator(caller): Operator,
     State(app): State<App>,
     headers: HeaderMap,
     Query(query): Query<ScheduleQuery>,
-    KeyedJson { key, body }: KeyedJson<TimedBackupSchedule>,
+    KeyedJson { key, body }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
     let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
     let author = caller.author(key);
@@ -157,12 +156,12 @@ pub(super) async fn set_schedule(
 
 /// Let the smaller retention rules of a schedule's VMs take effect now, instead of after seven days.
 #[utoipa::path(post, path = "/api/v1/backup-schedules/now", tag = "backups", operation_id = "expire_backups_now",
-    request_body = TimedBackupSchedule, responses((status = 200, body = Expiring)))]
+    request_body = BackupSchedule, responses((status = 200, body = Expiring)))]
 pub(super) async fn expire_now(
     Operator(caller): Operator,
     State(app): State<App>,
     headers: HeaderMap,
-    KeyedJson { body, .. }: KeyedJson<TimedBackupSchedule>,
+    KeyedJson { body, .. }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
     let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
     Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, vms, Kinds::Backups(target)).await?))
@@ -171,12 +170,8 @@ pub(super) async fn expire_now(
 /// Show who is notified of alerts and failed backups.
 #[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify", params(NotifyQuery),
     responses((status = 200, body = NotifySettings)))]
-pub(super) async fn notify(
-    _: Admin,
-    State(app): State<App>,
-    Query(query): Query<NotifyQuery>,
-) -> Result<Response, Failure> {
-    Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?, query)).into_response())
+pub(super) async fn notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
+    Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?)).into_response())
 }
 
 /// Change who is notified.
@@ -186,11 +181,10 @@ pub(super) async fn notify(
 pub(super) async fn set_notify(
     Admin(caller): Admin,
     State(app): State<App>,
-    Query(query): Query<NotifyQuery>,
     KeyedJson { key, body }: KeyedJson<NotifySettings>,
 ) -> Result<Response, Failure> {
     let done = settings::set_notify(&app, &caller.author(key), body).await?;
-    Ok(changed(StatusCode::OK, done.map(|settings| view::backup::notify(settings, query))))
+    Ok(changed(StatusCode::OK, done.map(view::backup::notify)))
 }
 
 /// Send a message for a test, from the node that answers.

@@ -10,6 +10,7 @@ mod tests;
 
 use patterns::{after_of, name_of};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 
 /// Routes that need no authentication, and so never answer 401 or 403.
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
@@ -163,6 +164,42 @@ pub(super) fn complete(document: &mut Value) {
             let security = if rules.is_public() || is_sign_in(path) { json!([]) } else { json!([{ "bearer": [] }]) };
             operation.insert("security".to_owned(), security);
         }
+    }
+    open_answers(document);
+}
+
+/// Lets the schemas of answers have further fields, which later versions add. utoipa forbids them in types that are also
+/// requests.
+fn open_answers(document: &mut Value) {
+    let mut pending = Vec::new();
+    let paths = document["paths"].as_object_mut().into_iter().flat_map(Map::values_mut);
+    let operations = paths.filter_map(Value::as_object_mut).flat_map(Map::values_mut);
+    for answers in operations.filter_map(|operation| operation.get_mut("responses")) {
+        open(answers, &mut pending);
+    }
+    let mut seen = BTreeSet::new();
+    while let Some(pointer) = pending.pop() {
+        if let Some(part) = document.pointer_mut(&pointer)
+            && seen.insert(pointer)
+        {
+            open(part, &mut pending);
+        }
+    }
+}
+
+/// Removes `additionalProperties: false`, and collects the JSON pointers of what `value` refers to.
+fn open(value: &mut Value, pointers: &mut Vec<String>) {
+    match value {
+        Value::Object(object) => {
+            if object.get("additionalProperties") == Some(&Value::Bool(false)) {
+                object.remove("additionalProperties");
+            }
+            let reference = object.get("$ref").and_then(Value::as_str);
+            pointers.extend(reference.map(|reference| reference.trim_start_matches('#').to_owned()));
+            object.values_mut().for_each(|value| open(value, pointers));
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| open(item, pointers)),
+        _ => {}
     }
 }
 

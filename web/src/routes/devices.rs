@@ -30,13 +30,10 @@ use waifud_control::error::ControlError;
 use waifud_model::{
     command::Command,
     host::HostCommand,
-    level,
     name::{DeviceName, NodeName},
 };
 
 async fn find_host(app: &App, name: NodeName) -> Result<waifud_model::node::Node, Failure> {
-    // Older nodes do not know these routes.
-    app.consensus.check_level(level::THIRD).map_err(ControlError::Propose)?;
     let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?;
     if node.is_witness() {
         let detail = format!("{} is a witness, which runs no VMs", node.name);

@@ -21,7 +21,7 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_control::error::ControlError;
-use waifud_model::{level, name::NodeName, reject::Reject};
+use waifud_model::{name::NodeName, reject::Reject};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
 #[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
@@ -84,7 +84,6 @@ pub(super) async fn export_of_vm(
     name: VmRef,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Failure> {
-    request.app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let who = caller.clone();
     let work =
         async move |app, vm| disk_export::of_vm(&app, &who, &vm, &query).await.map(|file| attachment(&app, who, file));
@@ -101,7 +100,6 @@ pub(super) async fn export(
     Pair((node, file)): Pair<NodeName, String>,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Failure> {
-    request.app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let who = caller.clone();
     let work = async move |app| {
         disk_export::of_unclaimed(&app, &who, &file, &query).await.map(|file| attachment(&app, who, file))
@@ -120,7 +118,6 @@ pub(super) async fn copy(
     Query(query): Query<DiskCopyQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    request.app.consensus.check_level(level::FOURTH).map_err(ControlError::Propose)?;
     let author = caller.author(key);
     let who = caller.clone();
     let work = async move |app| {

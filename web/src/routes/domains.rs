@@ -32,14 +32,11 @@ use waifud_api::{
 };
 use waifud_control::error::ControlError;
 use waifud_model::{
-    level,
     name::{DiskName, NodeName},
     node::Node,
 };
 
 async fn find_node(app: &App, name: NodeName) -> Result<Node, Failure> {
-    // Older nodes do not know these routes.
-    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     Ok(look_up(app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?)
 }
 

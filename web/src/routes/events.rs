@@ -28,7 +28,7 @@ use waifud_api::{
 use waifud_control::error::{ControlError, Missing};
 
 /// How often a comment is sent while nothing else is, so that proxies and sleeping laptops do not consider the stream
-/// dead. Released clients rely on it.
+/// dead.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// List events, oldest first, or follow them live.

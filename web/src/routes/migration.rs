@@ -21,12 +21,11 @@ use crate::{
 use axum::{extract::State, response::Response};
 use http::StatusCode;
 use waifud_api::{
-    migration::{EvacuateOptions, MigrateQuery, MigrationPlan},
+    migration::{EvacuateQuery, MigrateQuery, MigrationPlan},
     node::Node,
     vm::Vm,
 };
-use waifud_control::error::ControlError;
-use waifud_model::{level, name::NodeName};
+use waifud_model::name::NodeName;
 
 /// Move a VM to another node, with its disks, snapshots and address.
 ///
@@ -44,8 +43,6 @@ pub(super) async fn migrate(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    // Older nodes do not know this route.
-    request.app.consensus.check_level(level::THIRD).map_err(ControlError::Propose)?;
     let author = caller.author(key);
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     let work = async move |app, vm| {
@@ -77,13 +74,13 @@ pub(super) async fn cancel(
 ///
 /// The status of a VM that cannot move says why in `stays`.
 #[utoipa::path(post, path = "/api/v1/nodes/{name}/evacuate", tag = "nodes", operation_id = "evacuate_node",
-    params(("name" = String, Path), EvacuateOptions),
+    params(("name" = String, Path), EvacuateQuery),
     responses((status = 200, body = Node)))]
 pub(super) async fn evacuate(
     Admin(caller): Admin,
     State(app): State<App>,
     Path(name): Path<NodeName>,
-    Query(options): Query<EvacuateOptions>,
+    Query(options): Query<EvacuateQuery>,
     expect: IfRevision,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {

@@ -229,7 +229,6 @@ pub(crate) fn router(app: App, files: panel::Panel) -> Router {
         .route(paths::OPENAPI, axum::routing::get(openapi::serve))
         .layer((
             from_fn_with_state(app.clone(), witness::layer),
-            from_fn(conditional::for_first_release),
             axum::Extension(Arc::new(VmList::default())),
             axum::Extension(schema::Apply::default()),
         ))

@@ -25,8 +25,8 @@ use axum::{
 use http::{HeaderMap, StatusCode};
 use waifud_api::{
     snapshot::{
-        CopyQuery, Expiring, FromVmQuery, NoteQuery, ScheduleQuery, SchedulesQuery, Snapshot, SnapshotQuery,
-        TimedSchedule, VmDisks,
+        CopyQuery, Expiring, FromVmQuery, NoteQuery, Schedule, ScheduleQuery, SchedulesQuery, Snapshot, SnapshotQuery,
+        VmDisks,
     },
     template::TemplateVersion,
     vm::Vm,
@@ -206,7 +206,7 @@ pub(super) async fn to_template(
 
 /// List the schedules of snapshots.
 #[utoipa::path(get, path = "/api/v1/snapshot-schedules", tag = "disks", params(SchedulesQuery),
-    responses((status = 200, body = Vec<TimedSchedule>)))]
+    responses((status = 200, body = Vec<Schedule>)))]
 pub(super) async fn list_schedules(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -217,14 +217,14 @@ pub(super) async fn list_schedules(
 }
 
 /// Set, change or end the schedule of a VM, or of all VMs with some labels.
-#[utoipa::path(put, path = "/api/v1/snapshot-schedules", tag = "disks", params(ScheduleQuery), request_body = TimedSchedule,
-    responses((status = 200, body = TimedSchedule)))]
+#[utoipa::path(put, path = "/api/v1/snapshot-schedules", tag = "disks", params(ScheduleQuery), request_body = Schedule,
+    responses((status = 200, body = Schedule)))]
 pub(super) async fn set_schedule(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
     headers: HeaderMap,
     Query(query): Query<ScheduleQuery>,
-    KeyedJson { key, body }: KeyedJson<TimedSchedule>,
+    KeyedJson { key, body }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
     let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
     let done = schedules::set(&app, &caller.author(key), vms.clone(), body, query).await?;
@@ -236,13 +236,13 @@ pub(super) async fn set_schedule(
 
 /// Let the smaller retention rules of a schedule's VMs take effect now, instead of after seven days.
 #[utoipa::path(post, path = "/api/v1/snapshot-schedules/now", tag = "disks", operation_id = "expire_snapshots_now",
-    request_body = TimedSchedule,
+    request_body = Schedule,
     responses((status = 200, body = Expiring)))]
 pub(super) async fn expire_now(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
     headers: HeaderMap,
-    KeyedJson { body, .. }: KeyedJson<TimedSchedule>,
+    KeyedJson { body, .. }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
     let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
     Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, Some(vms), Kinds::Snapshots).await?))

@@ -18,7 +18,7 @@ use axum::{extract::State, response::Response};
 use http::StatusCode;
 use waifud_api::{
     page::{Page, PageQuery},
-    token::{ApiToken, ApiTokenCreated, LimitedTokenCreate},
+    token::{ApiToken, ApiTokenCreate, ApiTokenCreated},
 };
 use waifud_model::{ids::TokenId, name::NodeName};
 
@@ -40,12 +40,12 @@ pub(super) async fn list(
 ///
 /// The token's text is only in this answer, and it is never shown again.
 #[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens", operation_id = "create_token",
-    request_body = LimitedTokenCreate,
+    request_body = ApiTokenCreate,
     responses((status = 201, body = ApiTokenCreated)))]
 pub(super) async fn create(
     Admin(caller): Admin,
     State(app): State<App>,
-    KeyedJson { key, body }: KeyedJson<LimitedTokenCreate>,
+    KeyedJson { key, body }: KeyedJson<ApiTokenCreate>,
 ) -> Result<Response, Failure> {
     let done = token_change::create(&app, &caller.author(key), body).await?;
     Ok(changed(StatusCode::CREATED, done))

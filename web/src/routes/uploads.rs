@@ -157,13 +157,7 @@ async fn read(app: &App, caller: &Caller, wanted: UploadImport) -> Result<(Machi
         let mut machine = waifud_import::read_uploads(files, &wanted.without_disks)?;
         Plan::new(&mut machine, wanted.choices).map(|plan| (machine, plan))
     });
-    let (mut machine, mut plan) = read.await.map_err(|_| Failure::Panicked)?.map_err(refused)?;
-    if plan.needs_third_level(&machine) && app.consensus.check_level(level::THIRD).is_err() {
-        plan.keep_to_second_level(&mut machine);
-    }
-    if app.consensus.check_level(level::FOURTH).is_err() {
-        plan.keep_to_third_level();
-    }
+    let (machine, mut plan) = read.await.map_err(|_| Failure::Panicked)?.map_err(refused)?;
     if app.consensus.check_level(level::FIFTH).is_err() {
         plan.keep_to_fourth_level();
     }

@@ -2,7 +2,7 @@
 
 use super::{api_token, panel_url};
 use crate::{app::App, problem::Failure};
-use waifud_api::{client::reqwest::Url, sso as wire, token::LimitedTokenCreate};
+use waifud_api::{client::reqwest::Url, sso as wire, token::ApiTokenCreate};
 use waifud_model::{
     digest::Blake3,
     forward::ForwardTarget,
@@ -59,7 +59,7 @@ pub(crate) async fn wire(app: &App, sso: &Sso, tokens: &[ApiToken]) -> Result<wi
 }
 
 /// Shown as those of a token with the same rights.
-fn rights(rule: &GroupRule) -> LimitedTokenCreate {
+fn rights(rule: &GroupRule) -> ApiTokenCreate {
     let token = ApiToken {
         id: TokenId::from_random(0),
         description: String::new(),

@@ -16,7 +16,6 @@ use waifud_tasks::{Kind, Object, Outcome, Record};
 /// The tasks that the caller may see, oldest first. With `here`, only those in this node's registry.
 pub(crate) async fn list(app: &App, caller: &Caller, query: TasksQuery, here: bool) -> Result<TaskList, Failure> {
     let mut records = app.tasks.records();
-    // Nodes of 0.2.0 ask without `all`, and take every download for one with a claim.
     records.retain(|record| query.all || !matches!(record.kind, Kind::Import | Kind::Download));
     records.retain(|record| query.selects(record.id, record.end.is_some()));
     let (owned, scope) = (app.clone(), caller.scope.clone());
@@ -36,7 +35,7 @@ pub(crate) async fn list(app: &App, caller: &Caller, query: TasksQuery, here: bo
     let mut silent = Vec::new();
     if !here {
         others.retain(|node| node.id != app.node);
-        let path = paths::tasks(query);
+        let path = paths::queried(paths::TASKS, &query);
         let answers = join_all(others.iter().map(|node| list_of::<Vec<Task>>(app, caller, node.id, &path))).await;
         for (node, answer) in others.into_iter().zip(answers) {
             match answer {
@@ -45,9 +44,7 @@ pub(crate) async fn list(app: &App, caller: &Caller, query: TasksQuery, here: bo
             }
         }
         tasks.retain(|task| claimed.iter().all(|claim| claim.id != task.id));
-        tasks.extend(claimed);
-        // Nodes of 0.2.0 ignore the query.
-        tasks.retain(|task| query.selects(task.id, task.result.is_some()));
+        tasks.extend(claimed.into_iter().filter(|task| query.selects(task.id, false)));
         tasks.sort_by_key(|task| task.started_at);
     }
     Ok(TaskList { tasks, silent })

@@ -10,7 +10,7 @@ use waifud_model::{name::TemplateName, scope::Scope, template::TemplateVersion};
 pub(crate) fn revision(versions: &[TemplateVersion]) -> Result<Revision, Failure> {
     let systems: Vec<_> = versions.iter().map(|version| &version.system).collect();
     let versions: Vec<_> = versions.iter().map(|version| (&version.template, version.version)).collect();
-    // Nodes of feature level 1 must compute the same revision.
+    // Nodes of 0.4.0 must compute the same revision.
     if systems.iter().all(|system| system.is_unknown()) {
         Revision::of(&versions)
     } else {

@@ -198,7 +198,7 @@ async fn lagging_node_is_not_ready() {
 
 #[tokio::test]
 async fn cluster_is_upgraded_once_all_nodes_know_the_next_level() {
-    let cluster = Cluster::before_upgrade(3, level::FIRST).await;
+    let cluster = Cluster::before_upgrade(3).await;
     let node = &cluster.nodes[0];
     let set_level = |n: u64, level: u32| {
         node.observe(|observed| {
@@ -206,25 +206,22 @@ async fn cluster_is_upgraded_once_all_nodes_know_the_next_level() {
             (seen.level.level, seen.version) = (level, Some(format!("0.{level}.0")));
         });
     };
-    set_level(1, 2);
-    set_level(2, 2);
-    set_level(3, 1);
+    set_level(1, level::FIFTH);
+    set_level(2, level::FIFTH);
+    set_level(3, level::BASE);
     let early = node.post("/api/v1/cluster/upgrade", "").await.json();
-    let reason = "it runs 0.1.0";
-    assert_eq!(early, json!({ "feature_level": 1, "newest": 5, "waits_for": [{ "node": "n3", "reason": reason }] }));
-    set_level(3, 2);
+    let reason = "it runs 0.4.0";
+    assert_eq!(early, json!({ "feature_level": 4, "newest": 5, "waits_for": [{ "node": "n3", "reason": reason }] }));
+    set_level(3, level::FIFTH);
     let trial = node.post("/api/v1/cluster/upgrade?dry_run=true", "").await.json();
-    assert_eq!(trial, json!({ "feature_level": 1, "newest": 5, "waits_for": [] }));
-    let done = node.post("/api/v1/cluster/upgrade", "").await.json();
-    assert_eq!((&done["feature_level"], &done["waits_for"][0]["reason"]), (&json!(2), &json!("it runs 0.2.0")));
-    (1..=3).for_each(|n| set_level(n, 5));
+    assert_eq!(trial, json!({ "feature_level": 4, "newest": 5, "waits_for": [] }));
     let done = node.post("/api/v1/cluster/upgrade", "").await.json();
     assert_eq!(done, json!({ "feature_level": 5, "newest": 5, "waits_for": [] }));
 
-    set_level(3, 1);
+    set_level(3, level::BASE);
     assert_eq!(node.get("/api/v1/nodes/n3").await.json()["needs_version"], "0.5.0");
     assert_eq!(node.get("/api/v1/nodes/n2").await.json()["needs_version"], Value::Null);
-    expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.1.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.5.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
+    expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.4.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.5.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
     node.observe(|observed| {
         Arc::make_mut(observed.nodes.get_mut(&node_id(3)).unwrap()).halted = Some("too old".into())
     });

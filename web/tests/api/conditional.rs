@@ -249,10 +249,3 @@ async fn if_match_accepts_lists_and_weak_tags() {
     assert_eq!(with(node, cordon(), "if-match", &listed).await.status, StatusCode::OK);
     assert_eq!(with(node, cordon(), "if-match", &listed).await.status, StatusCode::PRECONDITION_FAILED);
 }
-
-#[tokio::test]
-async fn released_client_library_gets_the_generation_as_etag() {
-    let cluster = with_objects().await;
-    let answer = with(&cluster.nodes[0], get("/api/v1/vms/web-1"), "user-agent", "waifud-api/0.1.0").await;
-    assert_eq!(answer.header("etag"), "\"1\"");
-}

@@ -111,7 +111,7 @@ async fn event_list_pages_forward_and_ends_with_the_newest() {
               }
             ],
             "command": "create_vm",
-            "id": "8.0",
+            "id": "4.0",
             "kind": "created",
             "subject": {
               "id": "ec200001-0000-4004-8000-000100000004",
@@ -274,7 +274,7 @@ async fn idle_stream_sends_heartbeats() {
     let stream = node.router.clone().oneshot(stream_request("/api/v1/events")).await.unwrap();
     let text = read_stream(stream, |text| text.contains("event: heartbeat") && text.ends_with("\n\n")).await;
     assert!(text.contains(r#"data: {"at":"2025-10-09T08:53:20.000Z"}"#), "{text}");
-    assert!(text.contains("keep-alive"), "released clients get their comment: {text}");
+    assert!(text.contains("keep-alive"), "the comment is missing: {text}");
 }
 
 #[tokio::test]

@@ -1,13 +1,19 @@
 //! Limits of tokens with a scope: their bridges, and the quota for all VMs in the scope.
 
 use crate::{
-    fixture::{Answer, Cluster, Node, json},
+    fixture::{Answer, Cluster, NOW, Node, json},
     scope::Bearer,
 };
 use expect_test::expect;
 use http::{Method, StatusCode};
 use serde_json::{Value, json as value};
-use waifud_model::level;
+use waifud_model::{
+    command::{Actor, Command},
+    digest::Blake3,
+    ids::TokenId,
+    scope::Scope,
+    token::{ApiToken, Role},
+};
 
 const LIMITED: &str =
     r#"{"role":"operator","scope":{"team":"web"},"bridges":["lan"],"max_vms":2,"max_cpus":3,"max_memory":"256M"}"#;
@@ -89,18 +95,29 @@ async fn scoped_token_cannot_choose_an_address() {
 }
 
 #[tokio::test]
-async fn tokens_from_the_first_level_keep_their_rights() {
-    let cluster = Cluster::before_upgrade(1, level::FIRST).await;
+async fn tokens_stored_without_limits_keep_their_rights() {
+    let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     node.offer_bridges(&["br0"]).await;
-    let scoped = r#"{"role":"operator","scope":{"team":"web"}}"#;
-    let early = bearer(node, scoped).await;
+    let id = TokenId::from_random(7);
+    let stored = ApiToken {
+        id,
+        description: String::new(),
+        hash: Blake3::of(&[7; 32]),
+        role: Role::Operator,
+        expires_at: None,
+        created_at: NOW,
+        scope: Scope::new(serde_json::from_value(value!({ "team": "web" })).unwrap()),
+        limits: None,
+        session: None,
+        person: None,
+        creators: Vec::new(),
+    };
+    let root = Actor::Local { node: node.app.node, uid: 0 };
+    node.propose_as(root, "token", Command::CreateApiToken(Box::new(stored))).await;
     assert_eq!(node.get("/api/v1/tokens").await.json()[0]["bridges"], Value::Null);
-    let refused = node.post("/api/v1/tokens", LIMITED).await;
-    assert!(refused.text().contains("does not support it"), "{}", refused.text());
-
-    node.upgrade().await;
-    let late = bearer(node, scoped).await;
+    let early = Bearer::with(node, &format!("waifu_{id}_{}", "07".repeat(32)));
+    let late = bearer(node, r#"{"role":"operator","scope":{"team":"web"}}"#).await;
     let connected = |name| web_vm(name, value!({ "bridges": ["br0"] }));
     assert_eq!(early.post("/api/v1/vms", &connected("web-1")).await.status, StatusCode::CREATED);
     expect![[r#"

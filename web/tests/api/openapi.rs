@@ -43,6 +43,16 @@ async fn every_operation_has_its_own_id_and_described_answers() {
 }
 
 #[tokio::test]
+async fn only_schemas_of_requests_forbid_further_fields() {
+    let document = document().await;
+    let further = |name: &str| document["components"]["schemas"][name].get("additionalProperties");
+    for name in ["Schedule", "BackupSchedule", "NotifySettings", "MailSettings", "ApiTokenCreate"] {
+        assert_eq!(further(name), None, "{name}");
+    }
+    assert_eq!(further("SsoMap"), Some(&Value::Bool(false)));
+}
+
+#[tokio::test]
 async fn released_operation_ids_and_schemas_stay() {
     let released: Value = serde_json::from_str(RELEASED).unwrap();
     let today = document().await;

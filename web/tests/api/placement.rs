@@ -6,7 +6,7 @@ use serde_json::Value;
 use waifud_model::{
     command::{Actor, Command},
     ids::Generation,
-    level, network,
+    network,
     node::Platform,
     observed::{VmObservation, VmState},
 };
@@ -171,17 +171,31 @@ async fn chosen_node_is_asked() {
 }
 
 #[tokio::test]
+async fn dry_runs_of_new_settings_wait_for_the_upgrade() {
+    let cluster = Cluster::before_upgrade(1).await;
+    let node = &cluster.nodes[0];
+    created(node, r#"{"template":"tiny","name":"old"}"#).await;
+    let create = || node.post("/api/v1/vms?dry_run=true", r#"{"template":"tiny","virtio_mem":true}"#);
+    let change = || node.call(json(Method::PATCH, "/api/v1/vms/old?dry_run=true", r#"{"virtio_mem":true}"#));
+    for refused in [create().await, change().await] {
+        assert!(refused.text().contains("cluster upgrade"), "{}", refused.text());
+    }
+    node.upgrade().await;
+    for accepted in [create().await, change().await] {
+        assert!(accepted.status.is_success(), "{}", accepted.text());
+    }
+}
+
+#[tokio::test]
 async fn only_new_and_upgraded_vms_get_todays_hardware() {
-    let cluster = Cluster::before_upgrade(2, level::FIRST).await;
+    let cluster = Cluster::start(2).await;
     let [node, other] = [&cluster.nodes[0], &cluster.nodes[1]];
     let hardware = |vm: Value| {
         ["cpu_model", "cpu_features", "multiqueue", "generation_id"].map(|field| vm[field].to_string()).join(" ")
     };
     let set = async |name, body| node.call(json(Method::PATCH, &format!("/api/v1/vms/{name}"), body)).await;
     let upgrade = r#"{"upgrade_hardware":true}"#;
-    created(node, r#"{"template":"tiny","name":"old","node":"n1"}"#).await;
-    assert!(set("old", upgrade).await.problem().detail.contains("older version"));
-    node.upgrade().await;
+    created(node, r#"{"template":"tiny","name":"old","node":"n1","multiqueue":false,"generation_id":false}"#).await;
     report(node, "x86-64-v3.ssbd+pclmulqdq,sha-ni", "pc-q35-7.2", other).await;
     assert_eq!(hardware(set("old", r#"{"cpus":1}"#).await.json()), r#""host" null false false"#);
     let todays = r#""x86-64-v3.ssbd" "pclmulqdq,sha-ni" true true"#;

@@ -112,7 +112,7 @@ async fn forward_to_a_closed_port_needs_networks() {
 
 #[tokio::test]
 async fn rules_close_older_forwards_except_those_open_at_the_upgrade() {
-    let cluster = Cluster::before_upgrade(1, 4).await;
+    let cluster = Cluster::before_upgrade(1).await;
     let node = &cluster.nodes[0];
     let db = web_vm("db", value!({ "labels": { "app": "db" }, "forwards": ["2200:22", "8080:80"] }));
     assert!(node.post("/api/v1/vms", &db).await.status.is_success());

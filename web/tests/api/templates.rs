@@ -9,7 +9,6 @@ use waifud_control::ports::ImageCopies;
 use waifud_model::{
     command::{Actor, Command},
     digest::Blake3,
-    level,
     name::TemplateName,
     template::{Source, TemplateVersion},
 };
@@ -193,17 +192,12 @@ async fn https_download_without_a_checksum_causes_a_warning() {
 }
 
 #[tokio::test]
-async fn system_of_an_image_waits_for_the_feature_level() {
-    let cluster = Cluster::before_upgrade(1, level::FIRST).await;
+async fn user_of_an_image_can_be_given_and_changed() {
+    let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    let add = || node.post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a","user":"ops"}"#);
-    let change = || node.call(json(Method::PATCH, "/api/v1/templates/tiny", r#"{"user":"ops"}"#));
-    for refused in [add().await, change().await] {
-        assert!(refused.text().contains("cluster upgrade"), "{}", refused.text());
-    }
-    assert!(!node.images.held.lock().unwrap().contains(&Blake3::of(b"a")), "nothing is downloaded in vain");
-    node.upgrade().await;
-    for accepted in [add().await, change().await] {
+    let add = node.post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a","user":"ops"}"#).await;
+    let change = node.call(json(Method::PATCH, "/api/v1/templates/tiny", r#"{"user":"ops"}"#)).await;
+    for accepted in [add, change] {
         assert_eq!(accepted.json()["user"], "ops");
     }
 }

@@ -11,7 +11,7 @@ use super::propose::Author;
 use crate::{Control, error::ControlError, ports::Notifier};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use waifud_api::doctor::{Finding, Verdict};
-use waifud_model::{backup::BackupCommand, command::Command, level};
+use waifud_model::{backup::BackupCommand, command::Command};
 use waifud_tasks::Next;
 use watch::{Report, Watch};
 
@@ -29,7 +29,7 @@ pub async fn maintain(control: Control, notifier: Arc<impl Notifier>) {
 
 async fn round(control: &Control, notifier: &impl Notifier, watch: &mut Watch) -> Result<(), ControlError> {
     let (settings, recorded) = control.consensus.read(|view| Ok((view.notify()?, view.alerts()?))).await?;
-    if !settings.reaches_anyone() || control.consensus.check_level(level::THIRD).is_err() {
+    if !settings.reaches_anyone() {
         *watch = Watch::default();
         return Ok(());
     }

@@ -23,7 +23,6 @@ use waifud_model::{
     alert::{Alert, Judge},
     backup::Coverage,
     ids::{NodeId, VmId},
-    level,
     node::Node,
     observed::VmState,
     scope::Scope,
@@ -48,8 +47,6 @@ struct Examination<'a> {
     problems: Vec<Problem>,
     /// The keys of the conditions that cannot be seen now.
     unknown: BTreeSet<String>,
-    /// Whether the leader tells of failovers. In an older cluster, each VM's new node does.
-    tells_losses: bool,
     outlooks: BTreeMap<VmId, Outlook>,
 }
 
@@ -85,7 +82,6 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     let quiet = may_be_off(control, nodes.iter().filter(is_meant).map(|node| node.id).collect()).await?;
     // A removed node has an old state.
     let speaks = !quiet.contains(&me) && !observed.removed && !control.power.is_shutting_down();
-    let tells_losses = control.consensus.check_level(level::FOURTH).is_ok();
     let outlook = |(vm, problem): (&VmId, &waifud_api::problem::Problem)| match problem.code {
         ProblemCode::InUse => (*vm, Outlook::StillRuns(problem.detail.clone())),
         _ => (*vm, Outlook::Down { why: problem.detail.clone(), remedy: problem.remedy.clone() }),
@@ -94,8 +90,7 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     let names = Vec::from_iter(nodes.iter().map(|node| node.name.to_string()));
     let cluster = format!("From the cluster of {}.", losses::listed(&names, 3));
     let (problems, unknown) = Default::default();
-    let mut all =
-        Examination { control, observed, now, nodes, quiet, overdue, problems, unknown, tells_losses, outlooks };
+    let mut all = Examination { control, observed, now, nodes, quiet, overdue, problems, unknown, outlooks };
     let backups = view::backup_status::own(control, &Scope::default()).await?;
     for (pool, warning) in crate::placement::room::overpromised(control).await? {
         let subject = format!("pool {pool} on {} is filling up", control.name);
@@ -172,7 +167,7 @@ impl Examination<'_> {
         let vms = self.control.consensus.read(move |view| view.vms_on(id)).await?;
         let vms: Vec<_> = vms.iter().filter(|vm| vm.phase == Phase::Live).collect();
         let can_move = |vm: &&Vm| vm.moves.replica.is_some() || vm.spec.is_on_ceph(&node.pools);
-        let is_manual = |vm: &Vm| vm.spec.failover.is_manual() || vm.desired == Desired::Stopped || !self.tells_losses;
+        let is_manual = |vm: &Vm| vm.spec.failover.is_manual() || vm.desired == Desired::Stopped;
         let reboot = if self.overdue == Some(id) { "It has not returned from waifuctl cluster reboot. " } else { "" };
         Ok((format!("{reboot}{}", losses::load(node, &vms)), vms.iter().copied().filter(can_move).any(is_manual)))
     }
@@ -191,7 +186,7 @@ impl Examination<'_> {
         let outlooks: BTreeMap<_, _> = alive.flat_map(|node| control.observer.failovers(node.id)).collect();
         let is_new = |node: &Node| !self.quiet.contains(&node.id) && !open.contains_key(&down(node).key());
         // A node may be off for months.
-        let vms = match self.tells_losses && (!outlooks.is_empty() || self.silent().iter().any(is_new)) {
+        let vms = match !outlooks.is_empty() || self.silent().iter().any(is_new) {
             true => control.consensus.read(|view| view.vms_brief()).await?.into_iter().map(|brief| brief.vm).collect(),
             false => Vec::new(),
         };
@@ -317,12 +312,9 @@ impl Examination<'_> {
         let subject = format!("a merge, a move or a scheduled snapshot of VM {name} keeps failing");
         let has_failed = self.control.storage.upkeep_has_failed(vm);
         self.note_for_doctor(Rule("disk_upkeep", owner, "", 30), has_failed, subject, name.as_str());
-        if self.control.consensus.applied().borrow().level >= level::FOURTH {
-            let body =
-                self.control.storage.danger(vm).map(|(seen, remedy)| format!("{name}: {seen}.\n\nTo do: {remedy}"));
-            let subject = format!("a disk of VM {name} on Ceph is in danger");
-            self.note(Rule("disk_in_danger", owner, "", 0), Some(body.is_some()), subject, &body.unwrap_or_default());
-        }
+        let body = self.control.storage.danger(vm).map(|(seen, remedy)| format!("{name}: {seen}.\n\nTo do: {remedy}"));
+        let subject = format!("a disk of VM {name} on Ceph is in danger");
+        self.note(Rule("disk_in_danger", owner, "", 0), Some(body.is_some()), subject, &body.unwrap_or_default());
         self.backup(owner, &format!("VM {name}"), backups);
         if let Some((record, replica)) = vm.moves.replica.as_ref().zip(seen.replica) {
             // A silent node has its own message.
@@ -349,10 +341,6 @@ impl Examination<'_> {
             self.note(Rule("vm_silenced", owner, "", 1), Some(true), format!("VM {name} is cut off the network"), &why);
         }
         let Some(alert) = losses::failover_alert(vm, &self.control.name, self.now) else { return };
-        if !self.tells_losses {
-            let from = vm.moves.failovers.last().map(|last| format!("It was on {}.", last.from));
-            return self.problems.push(Problem::new(alert, Duration::ZERO, from.unwrap_or_default()));
-        }
         // The leader tells of it.
         if !open.contains_key(&alert.key()) {
             let outlook = error.map_or(Outlook::Arrived, |why| Outlook::Down { why, remedy: None });

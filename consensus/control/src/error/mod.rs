@@ -30,7 +30,7 @@ pub enum ControlError {
         field: &'static str,
         why: String,
     },
-    /// Fields of the body are wrong. Released servers answered some wrong types with the status of a syntax error.
+    /// Fields of the body are wrong. Some wrong types are syntax errors for serde_json, and get that status.
     Fields {
         errors: Vec<FieldError>,
         is_syntax: bool,

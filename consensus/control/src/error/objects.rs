@@ -80,7 +80,7 @@ pub(super) fn missing(missing: &Missing) -> Problem {
             Problem::new(ProblemCode::NoSuchTemplate, detail)
                 .with_remedy("waifuctl template catalog, or add an image with --file or --url")
         }
-        // Released clients know no other code that fits, and take the exit status of this one from the HTTP status.
+        // No other code fits. Clients take the exit status of this one from the HTTP status.
         Missing::Task(id) => Problem {
             status: 404,
             title: "There is no such task".to_owned(),

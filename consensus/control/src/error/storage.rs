@@ -34,7 +34,7 @@ pub fn backups(error: &BackupsError) -> Problem {
     }
 }
 
-/// Released clients know no code that fits, and take the exit status of this one from the HTTP status.
+/// No code fits. Clients take the exit status of this one from the HTTP status.
 fn without_code(status: u16, title: &str, detail: String) -> Problem {
     Problem { status, title: title.to_owned(), ..Problem::new(ProblemCode::Other, detail) }
 }

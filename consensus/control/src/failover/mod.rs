@@ -24,7 +24,6 @@ use waifud_api::problem::ProblemCode;
 use waifud_model::{
     command::Command,
     failover::{FailoverPolicy, FenceRights},
-    level,
     migration::{CephFailover, MigrationCommand},
     name::NodeName,
     placement::{Candidate, Decision, Request},
@@ -72,8 +71,7 @@ pub async fn check(control: &Control, scope: &Scope, vm: &Vm, by: FailoverPolicy
     let id = vm.id;
     let me = control.node;
     let unasked = (!by.is_manual()).then(|| control.clock.now());
-    propose::dry_run(&control.consensus, scope, level::THIRD, move |view| view.try_ceph_failover(id, me, unasked))
-        .await?;
+    propose::dry_run(&control.consensus, scope, move |view| view.try_ceph_failover(id, me, unasked)).await?;
     control.storage.ceph_status(vm).await.map_err(failure_of(vm))
 }
 

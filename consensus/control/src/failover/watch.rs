@@ -23,7 +23,6 @@ use waifud_consensus::Role;
 use waifud_model::{
     failover::{FailoverPolicy, FenceRights, NODES_MIN},
     ids::NodeId,
-    level,
     name::PoolName,
     placement,
     scope::Scope,
@@ -51,8 +50,7 @@ impl LostPools {
         let (now, observed, before) = (control.clock.now(), control.observed(), std::mem::take(&mut self.0));
         let own = control.observer.pools(control.node);
         let is_lost = |reading: &PoolReading| reading.health == PoolHealth::Unavailable;
-        let is_known = control.consensus.check_level(level::FOURTH).is_ok();
-        for (node, _) in observed.nodes.iter().filter(|(_, seen)| seen.alive && is_known) {
+        for (node, _) in observed.nodes.iter().filter(|(_, seen)| seen.alive) {
             for (pool, reading) in control.observer.pools(*node) {
                 if is_lost(&reading) && own.get(&pool).is_some_and(|own| !is_lost(own)) {
                     let key = (*node, pool);

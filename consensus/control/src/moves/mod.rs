@@ -19,11 +19,8 @@ use crate::{
 use waifud_api::migration::{MigrateQuery, MigrationPlan, Obstacle};
 use waifud_model::{
     command::Command,
-    ids::{NodeId, TaskId},
-    level,
+    ids::TaskId,
     migration::{Migration, MigrationCommand, MigrationPhase, Mode},
-    name::PoolName,
-    node::Node,
     placement::{self, Candidate, NO_LIBVIRT, NodeRejection, Request},
     size::ByteSize,
     vm::{Desired, Vm},
@@ -90,11 +87,9 @@ pub async fn plan(
             rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
         migration.to = candidate.id;
         migration.to_name = name.clone();
-        let unaware = unaware_sharer(control, vm, candidate.id).await?;
         let lacks_libvirt = candidate.alive && !candidate.has_libvirt;
         found.extend(lacks_libvirt.then(|| (format!("{name} {NO_LIBVIRT}"), format!("start libvirt on {name}"))));
-        let can_answer = candidate.alive && !lacks_libvirt && !candidate.capacity.is_witness() && unaware.is_none();
-        found.extend(unaware);
+        let can_answer = candidate.alive && !lacks_libvirt && !candidate.capacity.is_witness();
         if can_answer && candidate.misfit.is_none() && (found.is_empty() || query.to.is_some()) {
             let earlier = planned.written(candidate.id);
             migration.mode = if query.restart { Mode::Restart } else { Mode::Live };
@@ -128,10 +123,7 @@ pub async fn plan(
             }
             if found.is_empty() {
                 let tried = migration.clone();
-                propose::dry_run(&control.consensus, &author.scope, level::THIRD, move |view| {
-                    view.try_migrate(id, &tried)
-                })
-                .await?;
+                propose::dry_run(&control.consensus, &author.scope, move |view| view.try_migrate(id, &tried)).await?;
                 if live.is_empty() || (query.restart_if_needed && chosen.is_none()) {
                     chosen = Some((plan.clone(), migration.clone(), survey.needed));
                 }
@@ -169,7 +161,7 @@ pub async fn plan(
 async fn wanted(control: &Control, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Migration, ControlError> {
     let refuse = |field, why: String| Err(ControlError::Field { field, why });
     let id = vm.id;
-    propose::dry_run(&control.consensus, &author.scope, level::THIRD, move |view| view.try_leave(id)).await?;
+    propose::dry_run(&control.consensus, &author.scope, move |view| view.try_leave(id)).await?;
     if let Some(to) = query.to.clone()
         && control.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(ControlError::Missing)?.id
             == vm.node
@@ -258,29 +250,4 @@ pub fn described(control: &Control, vm: &Vm, migration: &Migration, reason: Stri
         notes: Vec::new(),
         task: None,
     }
-}
-
-/// The obstacle and its remedy if a node has the directory of a VM's disks as a pool too, and does not know that. It would
-/// take the VM's files for its own copies.
-pub async fn unaware_sharer(
-    control: &Control,
-    vm: &Vm,
-    other: NodeId,
-) -> Result<Option<(String, String)>, ControlError> {
-    let is_shared =
-        |node, pool: &PoolName| control.observer.pools(node).get(pool).is_some_and(|reading| reading.is_shared);
-    let shared: Vec<_> = vm.spec.disks().map(|(pool, _)| pool).filter(|pool| is_shared(vm.node, pool)).collect();
-    if shared.is_empty() || control.consensus.applied().borrow().level >= level::FOURTH {
-        return Ok(None);
-    }
-    let owner = vm.node;
-    let nodes = control.consensus.read(move |view| Ok(view.node(owner)?.zip(view.node(other)?))).await?;
-    let Some((owner, Node { name, pools, .. })) = nodes else { return Ok(None) };
-    let ids: Vec<_> = shared.iter().filter_map(|pool| Some(&owner.pools.get(*pool)?.id)).collect();
-    let is_unaware = pools.iter().any(|(pool, record)| ids.contains(&&record.id) && !is_shared(other, pool));
-    Ok(is_unaware.then(|| {
-        let why =
-            format!("{name} shares the directory with the disks of {}, and its waifud could delete them", vm.name);
-        (why, format!("upgrade {name} first"))
-    }))
 }

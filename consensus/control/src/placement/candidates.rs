@@ -12,7 +12,6 @@ use waifud_model::{
     failover::is_on_ceph,
     ids::{NodeId, VmId},
     labels::Label,
-    level,
     name::{NodeName, PoolName},
     node::Node,
     placement::{Candidate, QEMU_MEMORY, Request, group, is_in_group},
@@ -105,9 +104,7 @@ fn read(
         (None, None) => BTreeMap::new(),
     };
     let observed = control.observed();
-    // In a failover, old and new nodes must choose alike.
-    let counts_kvm =
-        control.consensus.applied().borrow().level >= level::FOURTH && nodes.iter().any(|node| node.capacity.kvm);
+    let counts_kvm = nodes.iter().any(|node| node.capacity.kvm);
     let mut candidates = Vec::new();
     for node in &mut nodes {
         *node = node.clone().inflated();
@@ -142,7 +139,7 @@ fn read(
         }
         ignore_small_image(&mut candidates, version);
     }
-    count_at_level(&mut candidates, control.consensus.applied().borrow().level, need.starts);
+    count_as_apply(&mut candidates, need.starts);
     if !need.starts && !need.is_for_running && candidates.iter().any(|candidate| candidate.running_only) {
         // A stopped VM need only fit alone. The memory of the others, running or not, still decides between the nodes.
         let idle = view.idle_memory()?;
@@ -230,12 +227,8 @@ fn ignore_small_image(candidates: &mut [Candidate], image: &TemplateVersion) {
     }
 }
 
-/// Counts what a new VM takes as apply does since feature level 2: also the memory of QEMU, and no CPUs if the VM stays
-/// off.
-fn count_at_level(candidates: &mut [Candidate], feature_level: u32, starts: bool) {
-    if feature_level < level::SECOND {
-        return;
-    }
+/// Counts what a new VM takes as apply does: also the memory of QEMU, and no CPUs if the VM stays off.
+fn count_as_apply(candidates: &mut [Candidate], starts: bool) {
     for Candidate { capacity, reserved, .. } in candidates {
         reserved.memory = reserved.memory + QEMU_MEMORY;
         if !starts {
@@ -332,16 +325,16 @@ mod tests {
     }
 
     #[test]
-    fn stopped_vm_fits_on_a_node_without_cpus_since_the_second_level() {
-        let fits = |feature_level, starts, memory| {
+    fn stopped_vm_fits_on_a_node_without_cpus() {
+        let fits = |starts, memory| {
             let mut candidates = [candidate(NodeId::from_random(1), true)];
-            count_at_level(&mut candidates, feature_level, starts);
+            count_as_apply(&mut candidates, starts);
             let [Candidate { capacity, reserved, .. }] = &candidates;
             waifud_model::placement::shortages(capacity, reserved, 1, memory, ByteSize::gib(1)).is_empty()
         };
-        assert!(fits(level::SECOND, false, ByteSize::gib(1)));
-        assert!(!fits(level::SECOND, true, ByteSize::gib(1)) && !fits(level::FIRST, false, ByteSize::gib(1)));
-        assert!(!fits(level::SECOND, false, ByteSize::gib(4)), "QEMU needs memory too");
+        assert!(fits(false, ByteSize::gib(1)));
+        assert!(!fits(true, ByteSize::gib(1)));
+        assert!(!fits(false, ByteSize::gib(4)), "QEMU needs memory too");
     }
 
     #[test]

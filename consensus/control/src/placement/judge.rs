@@ -5,18 +5,17 @@ use crate::{Control, ports::Judgement};
 use waifud_model::{
     hardware::Firmware,
     ids::NodeId,
-    level,
     name::NodeName,
     placement::{self, Candidate, Decision, PlacementError, Request},
     vm::VmSpec,
 };
 
-/// None if there is nothing to ask, or if some nodes could not answer yet.
+/// None if there is nothing to ask.
 pub async fn ask(control: &Control, node: NodeId, spec: &VmSpec) -> Option<Judgement> {
     let hardware = &spec.hardware;
     let takes_any =
         hardware.cpu_model.named().is_none() && hardware.machine.is_newest() && hardware.firmware == Firmware::Bios;
-    if takes_any || control.consensus.applied().borrow().level < level::FOURTH {
+    if takes_any {
         return None;
     }
     Some(control.storage.judge(node, spec).await)

@@ -41,7 +41,7 @@ pub(crate) fn remedy(
     let mut ways =
         Vec::from_iter((!others.is_empty()).then(|| format!("stop some of {}", Vec::from_iter(named).join(", "))));
     let reserved = view.reserved_by_node()?;
-    let wanted = vm.spec.allocation(Desired::Running, view.level()?);
+    let wanted = vm.spec.allocation(Desired::Running);
     let has_room = |host: &Node| {
         let taken = reserved.get(&host.id).copied().unwrap_or_default();
         shortages(&host.capacity, &taken, wanted.cpus, wanted.memory, wanted.disk).is_empty()

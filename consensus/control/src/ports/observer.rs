@@ -19,7 +19,6 @@ use waifud_model::{
     firewall::Borders,
     forward::HostNetworks,
     ids::{NodeId, VmId},
-    level,
     observed::{VmObservation, VmUsage},
     size::ByteSize,
     time::Timestamp,
@@ -62,7 +61,7 @@ pub trait Observer: Send + Sync + fmt::Debug {
         false
     }
 
-    /// How many bytes of images the node can still store. `None` if it does not report this, as in the first release.
+    /// How many bytes of images the node can still store. `None` if it has not reported this.
     fn image_room(&self, _node: NodeId) -> Option<ByteSize> {
         None
     }
@@ -142,14 +141,14 @@ pub struct NodeSeen {
     pub answers: BTreeMap<VmId, Vec<u16>>,
     /// The further addresses that its guests share with other VMs, and answer for.
     pub further: BTreeMap<VmId, Vec<Ipv4Addr>>,
-    /// Its own networks; none if it is a witness or too old.
+    /// Its own networks; none if it is a witness or has not reported them.
     pub networks: Option<HostNetworks>,
     /// The floating addresses that it holds, each with whether it [is shared](crate::forwards::Holder::is_shared). None if it
-    /// is too old to report them.
+    /// runs 0.4.0.
     pub floating: Option<BTreeMap<Ipv4Addr, bool>>,
-    /// All its addresses, except its gateway and floating ones; none if it is too old.
+    /// All its addresses, except its gateway and floating ones; none if it runs 0.4.0.
     pub addresses: Option<BTreeSet<Ipv4Addr>>,
-    /// None if it is a witness or too old.
+    /// None if it is a witness or runs 0.4.0.
     pub borders: Option<Borders>,
     pub images: BTreeSet<Blake3>,
 }
@@ -167,19 +166,13 @@ impl NodeSeen {
 }
 
 /// The newest feature level that a node's version supports, and since when the node has run such a version. Written as
-/// `2 1766448000000`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// `5 1766448000000`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KnownLevel {
+    /// Zero until the node has reported it.
     pub level: u32,
     /// Since when the node has supported it.
     pub since: Timestamp,
-}
-
-impl Default for KnownLevel {
-    /// The level of a node of the first release, which does not report levels.
-    fn default() -> Self {
-        Self { level: level::FIRST, since: Timestamp::default() }
-    }
 }
 
 impl fmt::Display for KnownLevel {
@@ -224,8 +217,8 @@ impl Observed {
         self.nodes.values().flat_map(|seen| &seen.networks).flat_map(|networks| networks.macs.clone()).collect()
     }
 
-    /// The MAC addresses that may answer for a floating address without a conflict: those of its holders, and of hosts that
-    /// are too old to report that. The hosts in `except` do not count.
+    /// The MAC addresses that may answer for a floating address without a conflict: those of its holders, and of hosts of
+    /// 0.4.0, which do not report that. The hosts in `except` do not count.
     pub fn macs_of_holders(&self, at: Ipv4Addr, except: &BTreeSet<NodeId>) -> Vec<Mac> {
         let hosts = self.nodes.iter().filter(|(id, _)| !except.contains(id)).map(|(_, seen)| seen);
         let holders = hosts.filter(|seen| seen.floating.is_none() || seen.holds(at));

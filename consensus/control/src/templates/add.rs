@@ -15,7 +15,6 @@ use crate::{
 };
 use waifud_api::{catalog::CatalogDownload, problem::FieldError, template as wire, template::VersionDownload};
 use waifud_model::{
-    level,
     name::TemplateName,
     template::{DownloadJob, GuestSystem, Location, RemoteFile, Upstream},
 };
@@ -36,7 +35,7 @@ pub async fn from_url(control: &Control, author: &Author, template: TemplateName
             why: "it cannot be used together with a checksum".to_owned(),
         });
     }
-    versions::check_cluster(control, &system).await?;
+    versions::check_cluster(control).await?;
     let file = RemoteFile { url: request.url, checksum, validator: None };
     run(
         control,
@@ -53,7 +52,7 @@ pub async fn from_catalog(
     request: CatalogDownload,
 ) -> Added {
     // Another node may have added the entry a moment ago.
-    versions::check_cluster(control, &request.system()).await?;
+    versions::check_cluster(control).await?;
     let (entry, origin) = catalog::find(control, request.entry.as_ref().unwrap_or(&template), request.arch).await?;
     // The node that refreshes may have another file, or a stock entry with this name.
     let upstream =
@@ -73,7 +72,7 @@ async fn from_upstream(
         errors: vec![FieldError { field: "url".to_owned(), message: why.to_owned() }],
         is_syntax: false,
     })?;
-    versions::check_cluster(control, &system).await?;
+    versions::check_cluster(control).await?;
     let file = locate::present(control, &location).await?;
     let is_secret = has_secrets(&location);
     let job = DownloadJob {
@@ -90,9 +89,6 @@ async fn from_upstream(
     warnings.extend(
         is_secret.then(|| "passwords and queries in URLs are not stored, so it cannot be refreshed".to_owned()),
     );
-    if control.consensus.check_level(level::SECOND).is_err() {
-        warnings.push("it is not refreshed; for that, add it again after waifuctl cluster upgrade".to_owned());
-    }
     Ok(done)
 }
 
@@ -127,11 +123,10 @@ async fn run(control: &Control, author: &Author, job: &DownloadJob) -> Added {
     Ok(done.map(|_| shown))
 }
 
-/// True if the cluster has no claims yet, or if the request is for a certain version that the template has: that
-/// replaces a lost image on this node.
+/// True if the request is for a certain version that the template has: that replaces a lost image on this node.
 async fn is_like_an_upload(control: &Control, job: &DownloadJob) -> Result<bool, ControlError> {
     let template = job.template.clone();
     let versions = control.consensus.read(move |view| view.template_versions(&template)).await?;
     let is_known = job.file.checksum.is_some_and(|checksum| versions.iter().any(|version| version.has(checksum)));
-    Ok(control.consensus.check_level(level::SECOND).is_err() || (is_known && job.upstream.is_none()))
+    Ok(is_known && job.upstream.is_none())
 }

@@ -23,7 +23,7 @@ use waifud_model::{
 };
 
 pub async fn run(control: &Control, author: &Author, template: TemplateName) -> Result<Done<Refreshed>, ControlError> {
-    versions::check_cluster(control, &GuestSystem::default()).await?;
+    versions::check_cluster(control).await?;
     let (name, scope) = (template.clone(), author.scope.clone());
     let (before, settings) = control
         .consensus

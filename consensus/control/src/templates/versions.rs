@@ -18,7 +18,6 @@ use waifud_model::{
     command::Command,
     digest::{Blake3, Sha256, Sha512},
     labels::Labels,
-    level,
     name::TemplateName,
     reject::Reject,
     template::{GuestSystem, Source, TemplateVersion, VersionChange},
@@ -45,7 +44,7 @@ pub async fn upload(
     query: wire::VersionUpload,
 ) -> Result<Done<wire::TemplateVersion>, ControlError> {
     let checksum = one_checksum(query.sha256, query.sha512)?;
-    check_cluster(control, &query.system()).await?;
+    check_cluster(control).await?;
     let image = control.images.import(body, checksum).await?;
     let new = NewImage { image, source: Source::Upload, file_name, system: query.system(), only_for: None };
     record(control, author, template, new).await
@@ -60,12 +59,8 @@ pub(crate) fn one_checksum(sha256: Option<Sha256>, sha512: Option<Sha512>) -> Re
 }
 
 /// Checks that the cluster can record a version. It is better to report this before the transfer than after it.
-pub(crate) async fn check_cluster(control: &Control, system: &GuestSystem) -> Result<(), ControlError> {
-    control.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
-    control
-        .consensus
-        .check_level(if system.is_unknown() { level::FIRST } else { level::SECOND })
-        .map_err(ControlError::Propose)
+pub(crate) async fn check_cluster(control: &Control) -> Result<(), ControlError> {
+    control.consensus.linearize(crate::LINEARIZE_WITHIN).await.map(drop).map_err(ControlError::Linearize)
 }
 
 /// Completes what the request says about the system. The file's name says most about the CPU. The user of the previous
@@ -95,9 +90,7 @@ pub async fn describe(
     new: NewImage,
 ) -> Result<TemplateVersion, ControlError> {
     check_conversion(control, template.clone(), &new.image).await?;
-    let is_second_level = control.consensus.check_level(level::SECOND).is_ok();
-    let system =
-        if is_second_level { system_of(control, template.clone(), &new).await? } else { GuestSystem::default() };
+    let system = system_of(control, template.clone(), &new).await?;
     let NewImage { image, source, only_for, .. } = new;
     Ok(TemplateVersion {
         template,
@@ -110,7 +103,7 @@ pub async fn describe(
         origin: control.node,
         // The state machine replaces this with the log's time, so that all nodes agree on which version is the newest.
         added_at: control.clock.now(),
-        sha512: is_second_level.then_some(image.sha512),
+        sha512: Some(image.sha512),
         system,
         converted: (image.image != image.version).then_some(image.image),
         reserved_until: None,
@@ -185,7 +178,7 @@ async fn added_again(
     };
     let is_restored = control.images.recorded(image).await && known.image() == image;
     let is_repair = is_restored && vms.iter().any(|vm| vm.spec.image.version == known.version);
-    if place > 0 && !is_repair && control.consensus.check_level(level::SECOND).is_ok() {
+    if place > 0 && !is_repair {
         let committed = author.propose(&control.consensus, Command::ChangeTemplateVersion(change)).await?;
         return propose::expect(committed, version_of).map(Some);
     }

@@ -131,7 +131,7 @@ pub fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadError> {
 }
 
 /// With their times only if `now` is given.
-pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::TimedBackupSchedule>, ReadError> {
+pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::BackupSchedule>, ReadError> {
     let zone = view.settings()?.time_zone;
     let shown = |schedule: BackupSchedule| {
         let next_at = now.map(|now| schedule.rule(&zone).run_after(now, waifud_common::clock::zones()).into());
@@ -141,7 +141,7 @@ pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::Ti
             Some(ScheduleTarget::Labels(labels)) => (None, Some(labels)),
             None => (None, None),
         };
-        Ok(wire::TimedBackupSchedule {
+        Ok(wire::BackupSchedule {
             vm,
             labels,
             cluster: vms.is_none(),
@@ -158,12 +158,12 @@ pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::Ti
     Ok(all)
 }
 
-pub fn notify(Notify { webhook, mail, ntfy, heartbeat, name }: Notify, query: wire::NotifyQuery) -> NotifySettings {
+pub fn notify(Notify { webhook, mail, ntfy, heartbeat, name }: Notify) -> NotifySettings {
     NotifySettings {
-        name: name.filter(|_| query.named),
+        name,
         webhook: webhook.as_deref().map(origin),
-        ntfy: if query.all { ntfy.as_deref().map(origin) } else { None },
-        heartbeat: if query.all { heartbeat.as_deref().map(origin) } else { None },
+        ntfy: ntfy.as_deref().map(origin),
+        heartbeat: heartbeat.as_deref().map(origin),
         mail: mail.map(|mail| MailSettings { server: origin(&mail.server), from: mail.from, to: mail.to }),
     }
 }

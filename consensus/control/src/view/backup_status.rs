@@ -88,7 +88,7 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
     let lost = move |vm: &Vm, node: Option<&Node>, newest: Option<&Backup>| {
         let is_on_ceph = node.is_some_and(|node| vm.spec.is_on_ceph(&node.pools));
         let running_only = node.is_some_and(|node| node.host.overcommit.running_only);
-        // An older build does not report whether a VM has failed for lack of memory.
+        // A node of 0.4.0 does not report whether a VM has failed for lack of memory.
         let may_wait = observed.seen(vm.node).is_some_and(|owner| {
             (running_only && owner.level.level < level::FIFTH)
                 || owner.vms.get(&vm.id).is_some_and(|seen| seen.lacks_memory)

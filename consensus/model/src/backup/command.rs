@@ -23,7 +23,6 @@ pub enum BackupCommand {
         repository: String,
         /// The limit for reading.
         rate: Option<ByteSize>,
-        /// Since feature level 3.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         read_only: bool,
     },
@@ -69,12 +68,11 @@ pub enum BackupCommand {
     Read(Sha256),
     /// Creates a VM whose disks were restored from a backup.
     Restore(Box<RestoreVm>),
-    /// A user keeps a scheduled backup from expiring. Since feature level 3.
+    /// A user keeps a scheduled backup from expiring.
     Keep(Sha256),
     /// A node reports that the cluster has a new [history](super::Lineage). It begins now, or at this time if that is later.
-    /// Since feature level 3.
     BeginHistory(u64, Timestamp),
-    /// A node has told people of these. Since feature level 3.
+    /// A node has told people of these.
     ChangeAlerts(Vec<AlertChange>),
     /// Records who has asked for a backup that is complete; changes nothing else. Since feature level 5.
     Requested(Sha256),

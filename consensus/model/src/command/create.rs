@@ -21,20 +21,18 @@ pub struct CreateVm {
     pub spec: VmSpec,
     /// The power state it starts with.
     pub desired: Desired,
-    /// What to keep of a deleted VM that is being restored. Since feature level 2.
+    /// What to keep of a deleted VM that is being restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub past: Option<PreservedState>,
-    /// The most VMs that the node may have. With more, other requests have chosen it at the same moment. Since feature
-    /// level 3.
+    /// The most VMs that the node may have. With more, other requests have chosen it at the same moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside_at_most: Option<u32>,
-    /// The address that it must get. Since feature level 3.
+    /// The address that it must get.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
-    /// Ports of all hosts that lead to it. Since feature level 4.
+    /// Ports of all hosts that lead to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forwards: Vec<Ports>,
-    /// Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expiry>,
 }
@@ -54,7 +52,7 @@ pub struct PreservedState {
     /// See [`Vm::history`].
     #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
     pub history: DiskHistory,
-    /// See [`Moves::epoch`]. Other nodes remember it, and would take a lower one for a replaced owner. Since feature level 3.
+    /// See [`Moves::epoch`]. Other nodes remember it, and would take a lower one for a replaced owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u32>,
 }

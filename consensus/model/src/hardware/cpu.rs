@@ -15,7 +15,7 @@ pub struct CpuModel(String);
 
 const HOST: &str = "host";
 
-/// Separates mitigations. No name of a model contains it, and the first release accepts it.
+/// Separates mitigations. No name of a model contains it.
 const SEPARATOR: char = '.';
 
 /// The mitigations that a model can name, by libvirt's names. With these features, a guest's kernel protects itself

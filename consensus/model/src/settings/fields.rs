@@ -10,7 +10,7 @@
 /// | `requested(GROUP)` | requests of the API that create a VM: missing values are the defaults |
 /// | `updated(GROUP)` | requests of the API that change a VM, and documents: missing values stay as they are |
 /// | `answered(GROUP)` | answers of the API |
-/// | `required(GROUP)` | answers of the API, for settings that have been in every answer since the first release |
+/// | `required(GROUP)` | answers of the API, for settings that every answer contains |
 #[macro_export]
 macro_rules! vm_struct {
     // Start: get the table.
@@ -34,12 +34,12 @@ macro_rules! vm_struct {
     // Its fields, in the given form.
     (@stored $head:tt [$($done:tt)*] { $($(#[$doc:meta])* $name:ident {
         type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident, scoped: $scoped:expr,
-        missing: $missing:tt, omitted: $omitted:tt, $(since: $since:expr,)?
+        missing: $missing:tt, omitted: $omitted:tt, $(optional: $level:ident,)?
     })* } { $($parts:tt)* } { $($table:tt)* }) => {
         $crate::vm_struct! { { @parts $head [$($done)* $(
             $(#[$doc])*
             $(
-                #[doc = concat!("\n\nSince feature level ", stringify!($since), ".")]
+                #[doc = concat!("\n\nIt needs the feature level `", stringify!($level), "`.")]
                 #[serde(default = $missing, skip_serializing_if = $omitted)]
             )?
             pub $name: $type,
@@ -47,12 +47,12 @@ macro_rules! vm_struct {
     };
     (@changed $head:tt [$($done:tt)*] { $($(#[$doc:meta])* $name:ident {
         type: $type:ty, json: $json:ident, default: $default:expr, takes: $takes:ident, scoped: $scoped:expr,
-        missing: $missing:tt, omitted: $omitted:tt, $(since: $since:expr,)?
+        missing: $missing:tt, omitted: $omitted:tt, $(optional: $level:ident,)?
     })* } { $($parts:tt)* } { $($table:tt)* }) => {
         $crate::vm_struct! { { @parts $head [$($done)* $(
             $(#[$doc])*
             $(
-                #[doc = concat!("\n\nSince feature level ", stringify!($since), ".")]
+                #[doc = concat!("\n\nIt needs the feature level `", stringify!($level), "`.")]
                 #[serde(skip_serializing_if = "Option::is_none")]
             )?
             pub $name: Option<$type>,

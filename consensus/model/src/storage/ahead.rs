@@ -1,4 +1,4 @@
-//! What a node has of a VM that the state has forgotten, because an older state was put back. Since feature level 3.
+//! What a node has of a VM that the state has forgotten, because an older state was put back.
 
 use super::{DiskHistory, DiskSet};
 use crate::vm::{Phase, Vm};

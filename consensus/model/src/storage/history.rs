@@ -37,7 +37,6 @@ pub struct DiskSet {
     pub data_pools: BTreeMap<DiskName, PoolName>,
     /// The generation of the data disks that a restore has created. All others were added by a user.
     pub restored: Option<Generation>,
-    /// Since feature level 3, as the next one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secure_boot: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -122,7 +121,7 @@ impl Vm {
     }
 }
 
-/// What a deletion takes from a VM besides its record, and undoing it brings back. Since feature level 3.
+/// What a deletion takes from a VM besides its record, and undoing it brings back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
     /// Its name, which another VM may take at once.
@@ -132,12 +131,12 @@ pub struct Deletion {
     /// What the names of its devices stood for. They may be given to other devices meanwhile.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<DeviceName, DeviceSource>,
-    /// The forwards that named it. Their ports are free at once. Since feature level 4.
+    /// The forwards that named it. Their ports are free at once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forwards: Vec<Forward>,
 }
 
-/// The detached disks of a VM that was deleted. They still count in the quotas of its labels. Since feature level 3.
+/// The detached disks of a VM that was deleted. They still count in the quotas of its labels.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orphans {
     pub vm: VmId,
@@ -169,7 +168,7 @@ pub struct DiskHistory {
 }
 
 impl DiskHistory {
-    /// True if the VM was not restored or recreated since feature level 2, and no disk was detached.
+    /// True if the VM was not restored or recreated, and no disk was detached.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

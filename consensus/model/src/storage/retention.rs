@@ -19,7 +19,7 @@ pub struct Series {
     pub target: Option<TargetName>,
 }
 
-/// The last rule of a series. Since feature level 3.
+/// The last rule of a series.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     pub series: Series,

@@ -138,8 +138,7 @@ impl Rule {
     }
 }
 
-/// Retention rules, each with the zone whose days it counts; none for UTC. It is written `24h,7d Europe/Berlin; 4w`. Zones need
-/// feature level 4.
+/// Retention rules, each with the zone whose days it counts; none for UTC. It is written `24h,7d Europe/Berlin; 4w`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct KeepRule(BTreeMap<TimeZone, Keep>);
@@ -154,10 +153,6 @@ impl KeepRule {
     fn in_zone(keep: Keep, zone: TimeZone) -> Self {
         let is_utc = matches!(zone.to_string().as_str(), "UTC" | "Etc/UTC");
         Self([(if is_utc { TimeZone::default() } else { zone }, keep)].into())
-    }
-
-    pub fn has_zones(&self) -> bool {
-        self.0.keys().any(|zone| !zone.is_none())
     }
 
     /// Everything that one of the two keeps.

@@ -29,7 +29,6 @@ pub struct Schedule {
     /// How often a snapshot is taken.
     pub every: Interval,
     pub keep: Keep,
-    /// Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<At>,
 }

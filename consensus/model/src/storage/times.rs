@@ -1,4 +1,4 @@
-//! The clock times at which a schedule runs. They need feature level 4.
+//! The clock times at which a schedule runs.
 
 use super::schedule::{DAY_MS, HOUR_MS, Interval, ScheduleError, month_of};
 use crate::time::Timestamp;

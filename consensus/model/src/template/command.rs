@@ -1,4 +1,4 @@
-//! The commands for downloads, the settings of templates, and the catalog. All need feature level 2.
+//! The commands for downloads, the settings of templates, and the catalog.
 
 use super::{CatalogEntry, Claim, DownloadJob, TemplateVersion};
 use crate::{ids::TaskId, name::TemplateName};

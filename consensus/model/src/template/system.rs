@@ -19,7 +19,6 @@ pub struct GuestSystem {
     pub least_cpu: Option<Baseline>,
     /// `Uefi` if it does not start with a BIOS.
     pub firmware: Option<Firmware>,
-    /// Since feature level 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub os: Option<GuestOs>,
 }

@@ -16,7 +16,6 @@ use waifud_model::{
     digest::Sha256,
     event::{EventKind, Subject},
     ids::NodeId,
-    level,
     name::TargetName,
     reject::Reject,
     storage::Series,
@@ -27,7 +26,6 @@ use waifud_model::{
 const MESSAGE_MAX: usize = 1024;
 
 pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Reply, Stop> {
-    rules::check_level(work.level)?;
     match command {
         BackupCommand::SetTarget { name, access, repository, rate, read_only } => {
             settings::set_target(work, name, access, repository, *rate, *read_only)
@@ -163,7 +161,7 @@ fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, S
     let name = event_text(&backup);
     let proof = &mut backup.proof;
     // No check can show why it differs, so that outlasts the verdicts of checks.
-    let differs = work.level >= level::THIRD && proof.differs();
+    let differs = proof.differs();
     let changes = if let Verdict::Damaged(why) = verdict {
         let why = match Damage::from(cut(&why.to_string())) {
             Damage::Broken(why) if differs => Damage::BrokenAndDiffers(why),

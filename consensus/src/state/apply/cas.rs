@@ -12,15 +12,6 @@ use waifud_model::{
     token::Role,
 };
 
-/// Creates the table of the CAs for HTTPS when the cluster reaches its feature level. Until then, the nodes' CA was also the one for HTTPS.
-pub(super) fn separate(work: &Work<'_>) -> Result<(), Stop> {
-    if let Some(info) = work.view.cluster()? {
-        let ca = CertificateAuthority { certificate: info.ca_cert, key: info.ca_key };
-        rows::https_ca::insert(work.db, &ca, work.now)?;
-    }
-    Ok(())
-}
-
 /// Adds the CA that will replace the one for HTTPS. It replaces another one that was added before.
 pub(super) fn add_https(work: &mut Work<'_>, new: &CertificateAuthority) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;

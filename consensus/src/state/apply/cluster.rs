@@ -6,9 +6,10 @@ use super::{
         rows, rules,
         stop::{Halt, Stop},
     },
-    FEATURE_LEVEL, Work, cas, forwards, nodes, power,
+    FEATURE_LEVEL, Work, forwards, nodes,
 };
 use waifud_model::{
+    ca::CertificateAuthority,
     command::{InitCluster, Reply},
     digest::Blake3,
     event::{EventKind, Subject},
@@ -17,6 +18,10 @@ use waifud_model::{
 };
 
 pub(super) fn init(work: &mut Work<'_>, init: &InitCluster) -> Result<Reply, Stop> {
+    if init.level < level::BASE {
+        return Err(Halt::OlderLog.into());
+    }
+    check_known(init.level)?;
     let subnet = rules::cluster::may_init(init)?;
     let info = ClusterInfo {
         id: init.cluster,
@@ -24,10 +29,12 @@ pub(super) fn init(work: &mut Work<'_>, init: &InitCluster) -> Result<Reply, Sto
         ca_key: init.ca_key.clone(),
         cidr: init.cidr,
         subnet_prefix: init.subnet_prefix,
-        // Not the newest level: the first command must have the same effect in every later build.
-        feature_level: level::FIRST,
+        feature_level: init.level,
     };
     rows::cluster::insert(work.db, &info, subnet)?;
+    rows::cluster::set_feature_level(work.db, init.level)?;
+    let ca = CertificateAuthority { certificate: init.ca_cert.clone(), key: init.ca_key.clone() };
+    rows::https_ca::insert(work.db, &ca, work.now)?;
     // The CA's key is left out; even its digest and size would be of no use to a reader.
     let changes = Changes::none()
         .set("id", info.id)
@@ -44,27 +51,18 @@ pub(super) fn raise_level(work: &mut Work<'_>, wanted: u32) -> Result<Reply, Sto
     work.caller.node()?;
     let current = work.level;
     rules::cluster::may_raise_level(current, wanted)?;
-    if wanted > FEATURE_LEVEL {
-        // A newer build accepts this. Refusing it here would make this node's state differ from the others.
-        return Err(Halt::TooOld { wanted, known: FEATURE_LEVEL }.into());
-    }
+    check_known(wanted)?;
     rows::cluster::set_feature_level(work.db, wanted)?;
     work.level = wanted;
-    if wanted == level::SECOND {
-        work.db.execute_batch(include_str!("../schema_2.sql"))?;
-        power::start_recording_times(work)?;
-        cas::separate(work)?;
-    }
-    if wanted == level::THIRD {
-        work.db.execute_batch(include_str!("../schema_3.sql"))?;
-    }
-    if wanted == level::FOURTH {
-        work.db.execute_batch(include_str!("../schema_4.sql"))?;
-    }
     if wanted == level::FIFTH {
         forwards::keep_open(work)?;
     }
     let changes = Changes::none().diff("feature_level", &current, &wanted);
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     Ok(Reply::Done)
+}
+
+/// A newer build accepts a higher level. Refusing it here would make this node's state differ from the others.
+fn check_known(wanted: u32) -> Result<(), Halt> {
+    if wanted > FEATURE_LEVEL { Err(Halt::TooOld { wanted, known: FEATURE_LEVEL }) } else { Ok(()) }
 }

@@ -10,14 +10,10 @@ use waifud_model::{
     event::{EventKind, Subject},
     host::HostCommand,
     ids::NodeId,
-    level,
     token::Role,
 };
 
 pub(super) fn apply(work: &mut Work<'_>, command: &HostCommand) -> Result<Reply, Stop> {
-    if work.level < level::THIRD {
-        rules::bad("device", "this needs feature level 3")?;
-    }
     match command {
         HostCommand::Report(id, abilities) => {
             work.caller.owner(*id)?;

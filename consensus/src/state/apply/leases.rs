@@ -17,9 +17,6 @@ use waifud_model::{
 const OUTDATED: &str = "another command has changed the lease";
 
 pub(super) fn apply(work: &mut Work<'_>, command: &LeaseCommand) -> Result<Vm, Stop> {
-    if work.level < waifud_model::level::FOURTH {
-        bad("lease", "this needs feature level 4")?;
-    }
     match *command {
         LeaseCommand::Take { vm, number, replica, expect } => {
             let mut vm = rules::vms::find_changeable(work.view, vm, Some(expect))?;

@@ -15,7 +15,6 @@ use waifud_model::{
     digest::Blake3,
     event::EventKind,
     ids::{NodeId, VmId},
-    level,
     migration::{Evacuation, Home, Migration, MigrationCommand, MigrationPhase, Mode, Moves, Stay, WayBack},
     node::Node,
     replica::Replica,
@@ -28,7 +27,6 @@ use waifud_model::{
 const REASON_MAX: usize = 1 << 10;
 
 pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<Reply, Stop> {
-    rule::check_level(work.level)?;
     let vm = match command {
         MigrationCommand::Begin { vm, migration, expect } => {
             work.caller.operator_or_node()?;
@@ -156,7 +154,7 @@ fn switch(work: &mut Work<'_>, before: &Vm, current: &Migration) -> Result<Vm, S
         false => replica,
     });
     let home = home.filter(|home| home.node != current.to);
-    let way_back = (current.mode == Mode::Restart && work.level >= level::FOURTH).then(|| WayBack {
+    let way_back = (current.mode == Mode::Restart).then(|| WayBack {
         node: source.id,
         pool: current.pool.as_ref().map(|_| before.spec.hardware.pool_for_new_disks()),
         generation: before.generation.next(),

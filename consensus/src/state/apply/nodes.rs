@@ -19,7 +19,6 @@ use waifud_model::{
     host::Host,
     ids::NodeId,
     labels::{LabelPatch, Labels},
-    level,
     mesh::MeshEnd,
     name::BridgeName,
     node::{Capacity, Node, Platform},
@@ -187,11 +186,9 @@ pub(super) fn remove(work: &mut Work<'_>, id: NodeId, force: bool) -> Result<Rep
         rows::named::delete(work.db, orphans)?;
     }
     rows::node::delete(work.db, id)?;
-    if work.level >= level::SECOND {
-        // Anyone with access to the machine may have read the join tokens there.
-        for token in work.view.join_tokens()? {
-            tokens::delete_join(work, token.id)?;
-        }
+    // Anyone with access to the machine may have read the join tokens there.
+    for token in work.view.join_tokens()? {
+        tokens::delete_join(work, token.id)?;
     }
     let changes = Changes::none().unset("advertise", node.advertise).unset("subnet", node.subnet);
     work.events.add(subject(&node), EventKind::Deleted, changes)?;

@@ -40,11 +40,7 @@ pub(super) fn set(
         changes = changes.diff("grace", &seconds(grace_before), &seconds(vm.grace));
         vm.generation = before.next();
     }
-    if vm.grace == grace_before && vm.power_at.is_none() {
-        rows::vm::update_desired_state(work.db, &vm, allocation)?;
-    } else {
-        rows::vm::update(work.db, &vm, allocation)?;
-    }
+    rows::vm::update(work.db, &vm, allocation)?;
     work.events.add(subject(&vm), EventKind::Changed, changes)?;
     Ok(Reply::Vm(Box::new(vm)))
 }
@@ -54,17 +50,6 @@ pub(super) fn set(
 /// its clock.
 pub(super) fn power_time(work: &Work<'_>, vm: &Vm, asked: Option<Timestamp>) -> Option<Timestamp> {
     vm.power_at.map(|last| last.plus(Duration::from_millis(1)).max(work.now).max(asked.unwrap_or_default()))
-}
-
-/// Starts recording the time for all existing VMs, when the cluster reaches that feature level. From then on, CPUs of
-/// stopped VMs do not count.
-pub(super) fn start_recording_times(work: &Work<'_>) -> Result<(), Stop> {
-    for mut vm in work.view.vms()? {
-        let allocation = vm.allocation();
-        vm.power_at = Some(work.now);
-        rows::vm::update(work.db, &vm, allocation)?;
-    }
-    Ok(())
 }
 
 pub(super) fn reboot(

@@ -12,16 +12,12 @@ use super::{
 use waifud_model::{
     event::{EventKind, Subject},
     ids::{NodeId, TaskId},
-    level,
     migration::Evacuation,
     reboot::{Reboot, RebootCommand, TurnPhase},
     token::Role,
 };
 
 pub(super) fn apply(work: &mut Work<'_>, command: &RebootCommand) -> Result<(), Stop> {
-    if work.level < level::FOURTH {
-        bad("reboot", "this needs feature level 4")?;
-    }
     match command {
         RebootCommand::Advance(_, node, _) => work.caller.owner(*node)?,
         RebootCommand::Stop(..) => work.caller.node().map(drop)?,

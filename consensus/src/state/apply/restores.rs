@@ -18,7 +18,6 @@ use std::net::Ipv4Addr;
 use waifud_model::{
     backup::{RestoreVm, UndoRestore, short_id},
     command::Reply,
-    level,
     token::Role,
     vm::{Mac, Vm},
 };
@@ -40,9 +39,7 @@ pub(super) fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply,
         vms::free_name(work, &after.name)?;
         changes::write(work, Edit { before, after }, changes)?;
     }
-    if work.level >= level::THIRD {
-        take_backups(work, &new)?;
-    }
+    take_backups(work, &new)?;
     let mut origin = Changes::none().set("restored", short_id(request.backup));
     if let Some(replica) = &new.moves.replica {
         origin = origin.set("replica", format_args!("on {} every {} s", replica.name, replica.every));

@@ -11,7 +11,6 @@ use waifud_model::{
 };
 
 pub(super) fn apply(work: &mut Work<'_>, actor: &Actor, command: &SessionCommand) -> Result<Reply, Stop> {
-    rules::check_level(work.level)?;
     work.caller.at_least(Role::Viewer)?;
     match *command {
         SessionCommand::CreateLink { id, hash, link_until, expires_at } => {

@@ -18,7 +18,6 @@ use waifud_model::{
 };
 
 pub(super) fn apply(work: &mut Work<'_>, command: &SsoCommand) -> Result<Reply, Stop> {
-    rules::check_level(work.level)?;
     let before = work.view.sso()?;
     if let SsoCommand::SignIn(person) = command {
         return sign_in(work, &before, person);

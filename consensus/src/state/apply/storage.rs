@@ -25,7 +25,6 @@ use waifud_model::{
 };
 
 pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Reply, Stop> {
-    rules::check_level(work.level)?;
     match command {
         StorageCommand::SetPools { node, pools } => set_pools(work, *node, pools),
         StorageCommand::Restore { vm, snapshot, name, disks, expect } => {

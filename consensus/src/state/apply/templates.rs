@@ -14,7 +14,6 @@ use waifud_model::{
     command::Reply,
     digest::Blake3,
     event::{EventKind, Subject},
-    level,
     name::TemplateName,
     template::{GuestSystem, Source, TemplateSettings, TemplateVersion, VersionChange},
     token::Role,
@@ -95,7 +94,7 @@ pub(super) fn delete(work: &mut Work<'_>, template: &TemplateName, version: Opti
         super::changes::write(work, rules::vms::Edit { before, after }, Changes::none().unset("image", template))?;
     }
     let changes = delete_versions(work, &deleted)?;
-    if kept.is_empty() && work.level >= level::SECOND {
+    if kept.is_empty() {
         rows::named::delete(work.db, &work.view.template_settings(template)?)?;
         if let Some(claim) = work.view.claim(template)? {
             rows::named::delete(work.db, &claim)?;
@@ -153,7 +152,7 @@ fn shown(settings: &TemplateSettings) -> [(&'static str, String); 3] {
 
 /// Keeps the versions of a deleted VM from expiring while the deletion can be undone.
 pub(super) fn reserve_for(work: &Work<'_>, vm: &Vm) -> Result<(), Stop> {
-    if work.level < level::SECOND || vm.delete_now {
+    if vm.delete_now {
         return Ok(());
     }
     for image in iter::once(&vm.spec.image).chain(vm.spec.hardware.cds()) {

@@ -17,7 +17,6 @@ use waifud_model::{
 };
 
 pub(super) fn apply(work: &mut Work<'_>, command: &TemplateCommand) -> Result<Reply, Stop> {
-    rules::check_level(work.level)?;
     match command {
         TemplateCommand::Claim { claim, replaces } => {
             work.caller.owner(claim.node)?;
@@ -75,7 +74,7 @@ fn publish(work: &mut Work<'_>, publication: &Publication) -> Result<Reply, Stop
     }
     let reply = match work.view.template_version(&template, version.version)? {
         Some(known) => {
-            // Versions from feature level 1 have no SHA-512 yet.
+            // A stored version may lack its SHA-512.
             rows::template::update(work.db, &TemplateVersion { sha512: version.sha512, ..known }, None)?;
             templates::update(
                 work,

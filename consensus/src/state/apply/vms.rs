@@ -17,7 +17,6 @@ use waifud_model::{
     event::{EventKind, Subject},
     expiry::Expiry,
     ids::{Generation, VmId},
-    level,
     name::VmName,
     storage::{Deletion, Orphans, Schedule, ScheduleTarget, Series},
     token::Role,
@@ -45,7 +44,7 @@ pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, St
 
 /// Writes a new VM that a rule has allowed. `origin` ends its event.
 pub(super) fn insert(work: &mut Work<'_>, mut vm: Vm, origin: Changes) -> Result<Reply, Stop> {
-    vm.power_at = (work.level >= level::SECOND).then_some(work.now);
+    vm.power_at = Some(work.now);
     free_name(work, &vm.name)?;
     let is_of_its_subnet = work.view.node(vm.node)?.is_some_and(|node| node.subnet.contains(&vm.ip));
     rows::vm::insert(work.db, &vm, is_of_its_subnet.then_some(vm.ip))?;
@@ -55,7 +54,7 @@ pub(super) fn insert(work: &mut Work<'_>, mut vm: Vm, origin: Changes) -> Result
 
 /// Takes a name from the VM that [yields](rules::vms::yields_name) it.
 pub(super) fn free_name(work: &mut Work<'_>, name: &VmName) -> Result<(), Stop> {
-    let holder = work.view.vm_by_name(name)?.filter(|holder| rules::vms::yields_name(holder, work.level));
+    let holder = work.view.vm_by_name(name)?.filter(rules::vms::yields_name);
     let Some(mut holder) = holder else { return Ok(()) };
     holder.history.deletion = Some(Box::new(belongings(work, &holder)?));
     holder.name = holder.id.into();
@@ -104,21 +103,14 @@ fn begin_deletion(work: &mut Work<'_>, mut vm: Vm, now: bool, why: Changes) -> R
     super::migrations::undo(work, &mut vm, "the VM was deleted")?;
     let before = std::mem::replace(&mut vm.phase, Phase::Deleting);
     let mut changes = why.diff("phase", &before.word(), &vm.phase.word());
-    let is_hastened = now && !vm.delete_now;
-    if is_hastened {
+    if now && !vm.delete_now {
         vm.delete_now = true;
         changes = changes.set("now", true);
     }
-    if work.level >= level::THIRD {
-        let mut deletion = belongings(work, &vm)?;
-        deletion.forwards.extend(forwards::take(work, vm.id)?);
-        vm.history.deletion = Some(Box::new(deletion));
-    }
-    if is_hastened || work.level >= level::THIRD {
-        rows::vm::update(work.db, &vm, vm.allocation())?;
-    } else {
-        rows::vm::update_desired_state(work.db, &vm, vm.allocation())?;
-    }
+    let mut deletion = belongings(work, &vm)?;
+    deletion.forwards.extend(forwards::take(work, vm.id)?);
+    vm.history.deletion = Some(Box::new(deletion));
+    rows::vm::update(work.db, &vm, vm.allocation())?;
     work.events.add(subject(&vm), EventKind::Deleting, changes)?;
     Ok(Reply::Vm(Box::new(vm)))
 }
@@ -134,7 +126,7 @@ pub(super) fn open_console(work: &mut Work<'_>, id: VmId, console: Console) -> R
 pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop> {
     let node = work.caller.node()?;
     let vm = rules::vms::may_confirm_deletion(work.view, id, node)?;
-    if work.level >= level::THIRD && !vm.history.detached.is_empty() {
+    if !vm.history.detached.is_empty() {
         let earlier = rows::named::one::<Orphans>(work.view, &id.to_string())?.map(|earlier| earlier.disks);
         let disks = [earlier.unwrap_or_default(), vm.history.detached.clone()].concat();
         rows::named::put(work.db, &Orphans { vm: id, node, labels: vm.spec.labels.clone(), disks })?;

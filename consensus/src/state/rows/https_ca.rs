@@ -1,4 +1,4 @@
-//! The CAs for HTTPS as rows. There are one or two; the table exists since feature level 2.
+//! The CAs for HTTPS as rows. There are one or two.
 
 use super::{super::stop::Stop, Cells, ReadError, number};
 use rusqlite::{Connection, Row, params};

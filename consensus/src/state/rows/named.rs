@@ -1,5 +1,4 @@
-//! Records that are stored whole under a name, because no query looks into them. Before the feature level that
-//! creates their table, there are no such records.
+//! Records that are stored whole under a name, because no query looks into them.
 
 use super::{
     super::{stop::Stop, view::View},
@@ -13,7 +12,6 @@ use waifud_model::{
     cluster_settings::ClusterSettings,
     firewall::Rule,
     forward::Forward,
-    level,
     reboot::Reboot,
     sso::Sso,
     storage::{Ahead, Orphans, Retention, Schedule, Series},
@@ -22,7 +20,6 @@ use waifud_model::{
 
 pub(in crate::state) trait Named: Serialize + DeserializeOwned {
     const TABLE: &'static str;
-    const SINCE: u32 = level::SECOND;
 
     fn name(&self) -> String;
 }
@@ -61,7 +58,6 @@ impl Named for Schedule {
 
 impl Named for Retention {
     const TABLE: &'static str = "retentions";
-    const SINCE: u32 = level::THIRD;
 
     fn name(&self) -> String {
         series_name(&self.series)
@@ -70,7 +66,6 @@ impl Named for Retention {
 
 impl Named for Ahead {
     const TABLE: &'static str = "ahead";
-    const SINCE: u32 = level::THIRD;
 
     fn name(&self) -> String {
         self.vm.id.to_string()
@@ -79,7 +74,6 @@ impl Named for Ahead {
 
 impl Named for Orphans {
     const TABLE: &'static str = "orphans";
-    const SINCE: u32 = level::THIRD;
 
     fn name(&self) -> String {
         self.vm.to_string()
@@ -88,7 +82,6 @@ impl Named for Orphans {
 
 impl Named for Lineage {
     const TABLE: &'static str = "lineage";
-    const SINCE: u32 = level::THIRD;
 
     fn name(&self) -> String {
         String::new()
@@ -97,7 +90,6 @@ impl Named for Lineage {
 
 impl Named for Alert {
     const TABLE: &'static str = "alerts";
-    const SINCE: u32 = level::THIRD;
 
     fn name(&self) -> String {
         self.key()
@@ -106,7 +98,6 @@ impl Named for Alert {
 
 impl Named for Forward {
     const TABLE: &'static str = "forwards";
-    const SINCE: u32 = level::FOURTH;
 
     fn name(&self) -> String {
         self.opening()
@@ -115,7 +106,6 @@ impl Named for Forward {
 
 impl Named for Rule {
     const TABLE: &'static str = "net_rules";
-    const SINCE: u32 = level::FOURTH;
 
     fn name(&self) -> String {
         self.id().to_string()
@@ -124,7 +114,6 @@ impl Named for Rule {
 
 impl Named for Reboot {
     const TABLE: &'static str = "reboot";
-    const SINCE: u32 = level::FOURTH;
 
     fn name(&self) -> String {
         String::new()
@@ -133,7 +122,6 @@ impl Named for Reboot {
 
 impl Named for ClusterSettings {
     const TABLE: &'static str = "settings";
-    const SINCE: u32 = level::FOURTH;
 
     fn name(&self) -> String {
         String::new()
@@ -142,7 +130,6 @@ impl Named for ClusterSettings {
 
 impl Named for Sso {
     const TABLE: &'static str = "sso";
-    const SINCE: u32 = level::FOURTH;
 
     fn name(&self) -> String {
         String::new()
@@ -154,16 +141,10 @@ pub(in crate::state) fn series_name(Series { vm, target }: &Series) -> String {
 }
 
 pub(in crate::state) fn all<T: Named>(view: View<'_>) -> Result<Vec<T>, ReadError> {
-    if view.level()? < T::SINCE {
-        return Ok(Vec::new());
-    }
     view.many(&format!("SELECT record FROM {} ORDER BY name", T::TABLE), [], |row| Cells::of(T::TABLE, row).packed())
 }
 
 pub(in crate::state) fn one<T: Named>(view: View<'_>, name: &str) -> Result<Option<T>, ReadError> {
-    if view.level()? < T::SINCE {
-        return Ok(None);
-    }
     view.one(&format!("SELECT record FROM {} WHERE name = ?1", T::TABLE), [name], |row| {
         Cells::of(T::TABLE, row).packed()
     })

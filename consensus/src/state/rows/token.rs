@@ -75,7 +75,7 @@ pub(in super::super) fn read_api(row: &Row<'_>) -> Result<ApiToken, ReadError> {
     Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope, limits, session, person, creators })
 }
 
-/// The column `scope` has the scope's labels (a map), or this list. The first release knows only the former.
+/// The column `scope` has the scope's labels (a map), or this list.
 #[derive(Default, Deserialize)]
 struct Packed(
     Scope,

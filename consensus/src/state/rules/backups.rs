@@ -17,11 +17,6 @@ use waifud_model::{
     vm::{Desired, Mac, Vm},
 };
 
-/// Refuses these commands before their tables exist.
-pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
-    if current < level::SECOND { bad("backup", "backups need feature level 2") } else { Ok(()) }
-}
-
 pub(in crate::state) fn find_target(view: View<'_>, name: &TargetName) -> Result<Target, RuleError> {
     Ok(view.backup_target(name)?.map_or_else(|| bad("target", format!("there is no backup target {name}")), Ok)?)
 }
@@ -89,7 +84,7 @@ pub(in crate::state) struct Restoration {
 /// Whether a VM may be restored.
 ///
 /// If the replaced VM has the guest's identity, the two exchange theirs. So the replaced one is like a copy if it is
-/// ever started. The restored one also gets its address; before feature level 3, only on the same node.
+/// ever started. The restored one also gets its address.
 pub(in crate::state) fn may_restore(
     view: View<'_>,
     RestoreVm { backup, create, replaces }: &RestoreVm,
@@ -102,7 +97,7 @@ pub(in crate::state) fn may_restore(
     if before.name != create.name {
         return Ok(bad("name", format!("the VM to replace is now called {}", before.name))?);
     }
-    if view.level()? >= level::THIRD && view.backup(*backup)?.is_some_and(|of| of.guest() != Some(before.guest_id())) {
+    if view.backup(*backup)?.is_some_and(|of| of.guest() != Some(before.guest_id())) {
         return Ok(bad("backup", format!("it is of another VM than the present {}", before.name))?);
     }
     // The checks for a new VM must not see what the replaced one gives up. They check its new name instead.
@@ -130,17 +125,15 @@ pub(in crate::state) fn may_restore(
     imports::may_create(view, &probe)?;
     let mut new = Vm { name: create.name.clone(), spec: create.spec.clone(), ..vms::may_add(view, &probe, now)? };
     // They may have changed while the disks were written.
-    if view.level()? >= level::THIRD {
-        if before.spec.protected && !new.spec.protected {
-            return Err(Reject::Protected(before.id).into());
-        }
-        new.spec.labels = before.spec.labels.clone();
-        if !before.spec.outside.is_all() {
-            new.spec.also_reaches = before.spec.also_reaches.clone();
-        }
-        if new.spec.outside < before.spec.outside {
-            bad("outside", "the VM to replace has changed meanwhile; restore it again")?;
-        }
+    if before.spec.protected && !new.spec.protected {
+        return Err(Reject::Protected(before.id).into());
+    }
+    new.spec.labels = before.spec.labels.clone();
+    if !before.spec.outside.is_all() {
+        new.spec.also_reaches = before.spec.also_reaches.clone();
+    }
+    if new.spec.outside < before.spec.outside {
+        bad("outside", "the VM to replace has changed meanwhile; restore it again")?;
     }
     if is_fifth {
         restores::inherit_protection(view, &before, &mut new, replaces.replica.as_ref())?;
@@ -148,12 +141,10 @@ pub(in crate::state) fn may_restore(
     let wanted = create.past.as_ref().and_then(|past| past.history.identity);
     if let Some(identity) = wanted.filter(|identity| identity.mac == before.mac) {
         let mut spare = new.ip;
-        if new.node == before.node || view.level()? >= level::THIRD {
-            if new.node != before.node {
-                spare = address_on(view, before.node, &probe)?.unwrap_or(spare);
-            }
-            (new.ip, after.ip) = (before.ip, spare);
+        if new.node != before.node {
+            spare = address_on(view, before.node, &probe)?.unwrap_or(spare);
         }
+        (new.ip, after.ip) = (before.ip, spare);
         after.mac = Mac::of(spare);
         new.mac = identity.mac;
         new.history.identity = wanted;

@@ -2,7 +2,7 @@
 
 use super::{RuleError, bad, cluster::check_der};
 use crate::state::view::View;
-use waifud_model::{ca::CertificateAuthority, level, reject::Reject};
+use waifud_model::{ca::CertificateAuthority, reject::Reject};
 
 const FIELD: &str = "ca";
 
@@ -11,7 +11,7 @@ pub(in crate::state) fn may_add_https(
     view: View<'_>,
     new: &CertificateAuthority,
 ) -> Result<Vec<CertificateAuthority>, RuleError> {
-    check(view, new)?;
+    check(new)?;
     Ok(view.https_cas()?)
 }
 
@@ -19,7 +19,6 @@ pub(in crate::state) fn may_add_https(
 pub(in crate::state) fn may_retire_https(
     view: View<'_>,
 ) -> Result<(CertificateAuthority, CertificateAuthority), RuleError> {
-    check_level(view)?;
     match <[CertificateAuthority; 2]>::try_from(view.https_cas()?) {
         Ok([old, new]) => Ok((old, new)),
         Err(_) => Ok(bad(FIELD, "there is no new CA for HTTPS that could replace the old one")?),
@@ -31,20 +30,12 @@ pub(in crate::state) fn may_replace_for_nodes(
     view: View<'_>,
     new: &CertificateAuthority,
 ) -> Result<Vec<u8>, RuleError> {
-    check(view, new)?;
+    check(new)?;
     Ok(view.cluster()?.ok_or(Reject::NotInitialised)?.ca_cert)
 }
 
-fn check(view: View<'_>, new: &CertificateAuthority) -> Result<(), RuleError> {
-    check_level(view)?;
+fn check(new: &CertificateAuthority) -> Result<(), RuleError> {
     check_der("certificate", &new.certificate)?;
     check_der("key", &new.key)?;
-    Ok(())
-}
-
-fn check_level(view: View<'_>) -> Result<(), RuleError> {
-    if view.level()? < level::SECOND {
-        bad::<()>(FIELD, "it can only be replaced since feature level 2")?;
-    }
     Ok(())
 }

@@ -4,7 +4,6 @@ use super::{super::view::View, RuleError, bad, permissions::Permissions};
 use waifud_model::{
     firewall::{Allow, Rule, RuleCommand, Source, StorageAccess, StorageClient, spelled},
     labels::{self, Labels},
-    level,
     limits::TokenLimits,
     network,
     reject::Reject,
@@ -27,9 +26,6 @@ pub(in crate::state) fn may_change(
     caller.at_least(Role::Operator)?;
     if caller.scope().is_some() {
         return Err(Reject::VmsOnly.into());
-    }
-    if view.level()? < level::FOURTH {
-        bad("rules", "this needs feature level 4")?;
     }
     let mut present: std::collections::BTreeMap<_, _> =
         view.net_rules()?.into_iter().map(|rule| (rule.id(), rule)).collect();

@@ -6,7 +6,6 @@ use waifud_model::{
     forward::{Forward, ForwardTarget, Grant},
     ids::ForwardId,
     labels::Labels,
-    level,
     reject::Reject,
     scope::Scope,
     token::Role,
@@ -26,9 +25,6 @@ pub(in crate::state) fn may_add(
     replace: bool,
     new_vm: Option<&Vm>,
 ) -> Result<Option<Forward>, RuleError> {
-    if view.level()? < level::FOURTH {
-        bad("forward", "this needs feature level 4")?;
-    }
     check_values(forward)?;
     if let Some(vm) = may_manage(view, caller, forward, new_vm)? {
         vms::is_changeable(&vm, None)?;

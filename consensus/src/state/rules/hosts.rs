@@ -55,9 +55,6 @@ pub(in crate::state) fn may_configure(
     only: Option<NodeId>,
     change: &SettingsChange,
 ) -> Result<Vec<Node>, RuleError> {
-    if view.level()? < waifud_model::level::FOURTH {
-        bad("settings", "this needs feature level 4")?;
-    }
     if change.disk.is_some_and(|factor| !(1..=DISK_FACTOR_MAX).contains(&factor)) {
         bad("overcommit_disk", format!("give a number from 1 to {DISK_FACTOR_MAX}"))?;
     }

@@ -4,7 +4,6 @@
 use super::{super::view::View, RuleError};
 use waifud_model::{
     ids::VmId,
-    level,
     limits::{TokenLimits, Usage},
     reject::Reject,
     scope::Scope,
@@ -23,7 +22,7 @@ pub(in crate::state) struct Extras {
 }
 
 /// Whether the limits of a token with this scope allow the VM `id` to change from `before` to `after`. A new VM has no
-/// `before`. A token from before feature level 2 may have no limits.
+/// `before`. A token that waifud 0.1 created has no limits.
 pub(in crate::state) fn allow(
     view: View<'_>,
     (scope, limits): (&Scope, Option<&TokenLimits>),
@@ -32,8 +31,7 @@ pub(in crate::state) fn allow(
     after: &VmSpec,
     Extras { detached, had_replica, has_replica }: Extras,
 ) -> Result<(), RuleError> {
-    let is_fourth = view.level()? >= level::FOURTH;
-    if let Some(setting) = before.filter(|_| is_fourth).and_then(|before| settings::loosened(before, after)) {
+    if let Some(setting) = before.and_then(|before| settings::loosened(before, after)) {
         let why = match setting.name {
             "outside" => "a token with a scope can only let a VM reach less; an administrator can let it reach more",
             _ => "a token with a scope can only lower this limit; an administrator can raise or remove it",
@@ -95,18 +93,17 @@ pub(in crate::state) fn allow(
     {
         return Ok(super::bad("macs", "a token with a scope cannot choose MAC addresses")?);
     }
-    let usage = |spec: &VmSpec, has_replica| Usage::of(spec).and_replica(is_fourth && has_replica);
+    let usage = |spec: &VmSpec, has_replica| Usage::of(spec).and_replica(has_replica);
     // A VM that comes into the scope counts like a new one.
     let before = before.filter(|spec| scope.has(&spec.labels)).map(|spec| usage(spec, had_replica)).unwrap_or_default();
-    let counts_detached = view.level()? >= level::THIRD;
-    let after = usage(after, has_replica).and_disks(if counts_detached { detached } else { ByteSize::ZERO });
+    let after = usage(after, has_replica).and_disks(detached);
     // Most commands need nothing more, and the other VMs are many rows.
     if !limits.quota.restricts(before, after) {
         return Ok(());
     }
     let mut all = view.vms_brief()?;
     all.retain(|brief| scope.has(&brief.vm.spec.labels));
-    let kept: ByteSize = all.iter().filter(|_| counts_detached).map(|brief| brief.vm.history.detached_size()).sum();
+    let kept: ByteSize = all.iter().map(|brief| brief.vm.history.detached_size()).sum();
     let others: Usage = all
         .iter()
         .filter(|brief| brief.vm.id != id)

@@ -3,15 +3,10 @@
 use super::{super::view::View, RuleError, bad, nodes, specification, vms};
 use waifud_model::{
     ids::{Generation, TaskId, VmId},
-    level,
     migration::{Migration, MigrationPhase, Mode},
     reject::Reject,
     vm::Vm,
 };
-
-pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
-    if current < level::THIRD { bad("migration", "this needs feature level 3") } else { Ok(()) }
-}
 
 /// Whether a VM may begin any move.
 pub(in crate::state) fn may_leave(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {

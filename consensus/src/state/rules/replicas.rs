@@ -8,7 +8,6 @@ use super::{
 };
 use waifud_model::{
     ids::{Generation, TaskId, VmId},
-    level,
     migration::Moves,
     node::Node,
     reject::Reject,
@@ -41,8 +40,8 @@ pub(in crate::state) fn may_set(
     }
     match vm.any_replica_on(replica.node).or(vm.moves.replica.as_ref()) {
         Some(old) if (old.id, old.node) == (replica.id, replica.node) => return Ok(vm),
-        Some(_) if view.level()? >= level::FOURTH && vm.spec.protected => return Err(Reject::Protected(id).into()),
-        Some(old) if view.level()? < level::FOURTH || old.node == replica.node => {
+        Some(_) if vm.spec.protected => return Err(Reject::Protected(id).into()),
+        Some(old) if old.node == replica.node => {
             let (name, node) = (&vm.name, &old.name);
             bad("to", format!("{name} has its replica on {node}; first delete that: waifuctl replicate {name} --off"))?;
         }

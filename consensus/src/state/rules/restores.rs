@@ -11,7 +11,6 @@ use waifud_model::{
     failover::FailoverPolicy,
     hardware::CardMacs,
     ids::VmId,
-    level,
     reject::Reject,
     replica::{EVERY, Replica},
     storage::{Identity, Replacement},
@@ -57,7 +56,7 @@ pub(super) fn inherit_protection(
     // As a VM that loses its replica, it keeps the setting without one. The doctor then reports it as unprotected.
     let by_replica = !old.spec.is_on_ceph(&nodes::find(view, old.node)?.pools);
     let wanted = VmSpec { failover: old.spec.failover, ..new.spec.clone() };
-    if wanted.failover_misfit(&owner.pools, level::FIFTH, by_replica).is_none() {
+    if wanted.failover_misfit(&owner.pools, by_replica).is_none() {
         new.spec = wanted;
     }
     Ok(())

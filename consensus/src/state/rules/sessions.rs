@@ -5,7 +5,6 @@ use waifud_model::{
     command::Actor,
     digest::Blake3,
     ids::TokenId,
-    level,
     reject::Reject,
     time::Timestamp,
     token::{ApiToken, Role, Session},
@@ -14,11 +13,6 @@ use waifud_model::{
 /// How many sessions may descend from one token, or belong to one person. Viewers can create them too, and must not fill
 /// the state.
 pub(super) const DESCENDANTS_MAX: usize = 64;
-
-/// Refuses these commands while old nodes could not read their result.
-pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
-    if current < level::SECOND { bad("session", "sign-in links need feature level 2") } else { Ok(()) }
-}
 
 pub(in crate::state) fn token_of(view: View<'_>, actor: &Actor) -> Result<Option<ApiToken>, RuleError> {
     Ok(if let Actor::Token(id) = actor { view.api_token(*id)? } else { None })

@@ -6,7 +6,6 @@ use waifud_model::{
     cloud_init::{CloudInit, Contradiction},
     host::Misfit,
     ids::VmId,
-    level,
     name::PoolName,
     node::Node,
     placement::{self, QEMU_MEMORY},
@@ -132,11 +131,7 @@ pub(super) fn check_cloud_init(cloud_init: &CloudInit) -> Result<(), Reject> {
 
 /// Whether the images for the root disk and the CD drives exist and have the right format.
 pub(super) fn images_exist(view: View<'_>, spec: &VmSpec) -> Result<(), RuleError> {
-    let least = if spec.image.is_none() && view.level()? >= level::SECOND {
-        ByteSize::ZERO
-    } else {
-        image(view, &spec.image)?.least_disk()
-    };
+    let least = if spec.image.is_none() { ByteSize::ZERO } else { image(view, &spec.image)?.least_disk() };
     if spec.disk < least {
         return Err(Reject::DiskTooSmall { wanted: spec.disk, least }.into());
     }
@@ -170,20 +165,19 @@ fn has_capacity(
     (desired, runs): (Desired, bool),
     before: Option<&VmSpec>,
 ) -> Result<(), RuleError> {
-    let level = view.level()?;
     let mut reserved = view.reserved(node.id)?;
-    if let Some(before) = before.map(|before| before.allocation(desired, level)) {
+    if let Some(before) = before.map(|before| before.allocation(desired)) {
         reserved.cpus = reserved.cpus.saturating_sub(before.cpus.into());
         reserved.memory = reserved.memory.saturating_sub(before.memory);
         reserved.disk = reserved.disk.saturating_sub(before.disk);
-    } else if level >= level::SECOND {
+    } else {
         reserved.memory = reserved.memory + QEMU_MEMORY;
     }
     if node.host.overcommit.running_only && !runs {
         // It must fit when it is alone.
         reserved.memory = QEMU_MEMORY;
     }
-    let (wanted, capacity) = (spec.allocation(desired, level), node.clone().inflated().capacity);
+    let (wanted, capacity) = (spec.allocation(desired), node.clone().inflated().capacity);
     // If a host's capacity shrank below what is allocated, existing VMs keep their resources, but none can get more.
     let grows = |of: fn(&VmSpec) -> u64| before.is_none_or(|before| of(before) < of(spec));
     let shortages = placement::shortages(&capacity, &reserved, wanted.cpus, wanted.memory, wanted.disk);

@@ -4,7 +4,6 @@ use super::{super::view::View, RuleError, bad, sessions, tokens};
 use std::time::Duration;
 use waifud_model::{
     ids::TokenId,
-    level,
     reject::Reject,
     sso::{GroupRule, Person, Provider, SignIn, Sso, SsoCommand},
     time::Timestamp,
@@ -18,10 +17,6 @@ const SECRET_MAX: usize = 4 << 10;
 const CA_MAX: usize = 64 << 10;
 /// The longest is as long as a browser keeps the cookie.
 const SESSION_SECONDS: std::ops::RangeInclusive<u32> = 60..=30 * 86_400;
-
-pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
-    if current < level::FOURTH { bad("sso", "single sign-on needs feature level 4") } else { Ok(()) }
-}
 
 fn check_word(field: &str, text: &str) -> Result<(), Reject> {
     if text.trim().is_empty() { bad(field, "must not be empty") } else { tokens::check_line(field, text) }

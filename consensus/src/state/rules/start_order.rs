@@ -3,7 +3,7 @@
 
 use super::{super::view::View, RuleError, bad, vms::Edit};
 use std::collections::BTreeSet;
-use waifud_model::{level, name::VmName, vm::VmSpec};
+use waifud_model::{name::VmName, vm::VmSpec};
 
 pub(super) fn has_no_cycle(view: View<'_>, name: &VmName, spec: &VmSpec) -> Result<(), RuleError> {
     let mut seen = BTreeSet::new();
@@ -27,7 +27,7 @@ pub(super) fn has_no_cycle(view: View<'_>, name: &VmName, spec: &VmSpec) -> Resu
 
 /// The VMs that start after a renamed one, with its new name.
 pub(in crate::state) fn after_rename(view: View<'_>, Edit { before, after }: &Edit) -> Result<Vec<Edit>, RuleError> {
-    if view.level()? < level::THIRD || before.name == after.name {
+    if before.name == after.name {
         return Ok(Vec::new());
     }
     let mut edits = Vec::new();

@@ -10,16 +10,10 @@ use super::{
 use waifud_model::{
     change,
     ids::{Generation, SnapshotId, VmId},
-    level,
     reject::Reject,
     storage::{DiskSet, KeepRule, Restore, Schedule, ScheduleTarget, Series, StorageEvent},
     vm::{ImageRef, Vm},
 };
-
-/// Refuses these commands before their tables exist.
-pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
-    if current < level::SECOND { bad("storage", "pools and snapshots need feature level 2") } else { Ok(()) }
-}
 
 /// Whether a VM may get new disks that start from a snapshot of `disks`.
 pub(in crate::state) fn may_restore(
@@ -38,10 +32,8 @@ pub(in crate::state) fn may_restore(
     let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
     specification::fits(view, &node, id, &after.spec, before.desired, Some(&before.spec))?;
     let present = DiskSet::of(&before);
-    if view.level()? >= level::THIRD {
-        let left = present.data.iter().filter(|disk| !disks.replaces(disk, &present));
-        left.for_each(|disk| after.history.detach(disk.clone()));
-    }
+    let left = present.data.iter().filter(|disk| !disks.replaces(disk, &present));
+    left.for_each(|disk| after.history.detach(disk.clone()));
     unless_ahead(view, Edit { before, after })
 }
 
@@ -92,7 +84,6 @@ pub(in crate::state) fn may_schedule(
 pub(in crate::state) fn may_retain(view: View<'_>, series: &Series) -> Result<(Option<Vm>, KeepRule), RuleError> {
     let vm = series.vm.map(|id| vms::find_changeable(view, id, None)).transpose()?;
     let rule = match (&series.target, &vm) {
-        _ if view.level()? < level::THIRD => bad("retention", "this needs feature level 3")?,
         (Some(target), vm) => view.all_schedules()?.of_backups(vm.as_ref()).remove(target),
         (None, Some(vm)) => view.all_schedules()?.of_snapshots(vm),
         (None, None) => None,

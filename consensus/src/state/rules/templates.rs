@@ -3,7 +3,6 @@
 use super::{super::view::View, RuleError, SECTOR, bad};
 use waifud_model::{
     digest::Blake3,
-    level,
     name::TemplateName,
     reject::Reject,
     size::ByteSize,
@@ -28,7 +27,7 @@ pub(in crate::state) fn may_add(
     }
     let newest = view.newest_version(&version.template)?;
     let is_iso = |version: &TemplateVersion| version.format == ImageFormat::Iso;
-    if newest.as_ref().is_some_and(|newest| is_iso(newest) != is_iso(version)) && view.level()? >= level::THIRD {
+    if newest.as_ref().is_some_and(|newest| is_iso(newest) != is_iso(version)) {
         let (is, has) = if is_iso(version) { ("an ISO", "disk images") } else { ("a disk image", "ISOs") };
         bad::<()>("template", format!("this is {is}, and {} has {has}; add it under another name", version.template))?;
     }
@@ -102,7 +101,7 @@ pub(in crate::state) fn is_unused(
 }
 
 /// The VMs that were installed from a template's CD and no longer have it in their drive. Their disks do not depend on it,
-/// so since feature level 2 they do not prevent its deletion.
+/// so they do not prevent its deletion.
 pub(in crate::state) fn installed_from(
     view: View<'_>,
     template: &TemplateName,
@@ -110,7 +109,7 @@ pub(in crate::state) fn installed_from(
 ) -> Result<Vec<Vm>, RuleError> {
     let mut cds = view.template_versions(template)?;
     cds.retain(|cd| cd.format == ImageFormat::Iso && version.is_none_or(|version| cd.version == version));
-    if cds.is_empty() || view.level()? < level::SECOND {
+    if cds.is_empty() {
         return Ok(Vec::new());
     }
     let is_one = |image: &ImageRef| image.template == *template && cds.iter().any(|cd| cd.version == image.version);

@@ -3,7 +3,6 @@
 use super::{super::view::View, RuleError, bad, templates::check_url};
 use waifud_model::{
     ids::TaskId,
-    level,
     name::TemplateName,
     reject::Reject,
     template::{CatalogEntry, Claim, DownloadJob, Location, Publication, TemplateSettings},
@@ -11,11 +10,6 @@ use waifud_model::{
 
 /// The longest title of a catalog entry, in characters. It is a cell of a table.
 const TITLE_MAX: usize = 200;
-
-/// The tables for these commands exist since feature level 2.
-pub(in crate::state) fn check_level(level: u32) -> Result<(), Reject> {
-    if level < level::SECOND { bad("template", "this needs feature level 2") } else { Ok(()) }
-}
 
 pub(in crate::state) fn may_claim(view: View<'_>, claim: &Claim, replaces: Option<TaskId>) -> Result<(), RuleError> {
     check_job(view, &claim.job)?;

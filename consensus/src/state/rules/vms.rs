@@ -12,7 +12,6 @@ use waifud_model::{
     command::CreateVm,
     digest::Blake3,
     ids::{Generation, NodeId, VmId},
-    level,
     name::VmName,
     network,
     node::Node,
@@ -47,7 +46,7 @@ pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Times
     if create.past.is_some() {
         unshare_guest(view, &mut vm, None)?;
         // With its deletion, they have become orphans.
-        if view.level()? >= level::THIRD && view.was_deleted(vm.id)? {
+        if view.was_deleted(vm.id)? {
             vm.history.detached.clear();
         }
     }
@@ -57,7 +56,7 @@ pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Times
 /// Gives a VM that comes back an identity of its own, if a VM other than the one that it replaces has become its guest.
 pub(super) fn unshare_guest(view: View<'_>, vm: &mut Vm, replaces: Option<VmId>) -> Result<(), RuleError> {
     let has_it = |other: &Vm| other.guest_id() == vm.guest_id() && Some(other.id) != replaces;
-    if view.level()? >= level::THIRD && view.vms_brief()?.iter().any(|other| has_it(&other.vm)) {
+    if view.vms_brief()?.iter().any(|other| has_it(&other.vm)) {
         let Blake3(digest) = Blake3::of(format!("{} {}", vm.id, vm.generation).as_bytes());
         let id = VmId::from_random(std::array::from_fn(|at| digest[at]));
         vm.history.identity = Some(Identity { id, mac: vm.mac });
@@ -111,8 +110,7 @@ pub(super) fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Re
         };
         return Ok(why.map_or(Ok(ip), |why| bad("address", format!("{ip} {why}")))?);
     }
-    let works_anywhere = cluster.feature_level >= level::THIRD;
-    let is_usable = |ip: &Ipv4Addr| network::is_guest(node.subnet, *ip) || (works_anywhere && unusable(*ip).is_none());
+    let is_usable = |ip: &Ipv4Addr| network::is_guest(node.subnet, *ip) || unusable(*ip).is_none();
     let former = create.past.as_ref().map(|past| past.ip).filter(is_usable);
     for ip in former.into_iter().chain(network::guest_addresses(node.subnet, view.last_guest_ip(node.id)?)) {
         if !withheld.contains(&ip) && user_of(ip).is_none() && !view.has_guest_ip(ip)? {
@@ -123,14 +121,14 @@ pub(super) fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Re
 }
 
 /// Whether a VM gives its name to another one that wants it, and is then called by its id. Its owner may be off for long.
-pub(in crate::state) fn yields_name(vm: &Vm, feature_level: u32) -> bool {
-    feature_level >= level::THIRD && vm.phase == Phase::Deleting && !vm.is_released() && vm.name != VmName::from(vm.id)
+pub(in crate::state) fn yields_name(vm: &Vm) -> bool {
+    vm.phase == Phase::Deleting && !vm.is_released() && vm.name != VmName::from(vm.id)
 }
 
 /// Refuses a name that a VM other than `own` has.
 fn name_is_free(view: View<'_>, name: &VmName, own: Option<VmId>) -> Result<(), RuleError> {
     match view.vm_by_name(name)? {
-        Some(holder) if Some(holder.id) != own && !yields_name(&holder, view.level()?) => {
+        Some(holder) if Some(holder.id) != own && !yields_name(&holder) => {
             Err(Reject::VmNameTaken { name: name.clone(), holder: holder.id, node: holder.node }.into())
         }
         _ => Ok(()),
@@ -187,9 +185,7 @@ pub(in crate::state) fn may_recreate(
     let too_many = "this VM has been made anew too often";
     after.instance = next(before.highest_instance(), "image", too_many)?;
     after.disk_life = next(before.disk_life, "image", too_many)?;
-    if view.level()? >= level::SECOND {
-        after.history.remember(DiskSet::of(&before));
-    }
+    after.history.remember(DiskSet::of(&before));
     unless_ahead(view, Edit { before, after })
 }
 

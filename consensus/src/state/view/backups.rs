@@ -12,7 +12,6 @@ use waifud_model::{
     backup::{Backup, BackupSchedule, FailedBackup, Lineage, Notify, Target},
     digest::Sha256,
     ids::VmId,
-    level,
     name::TargetName,
     vm::{Mac, Vm},
 };
@@ -69,9 +68,6 @@ impl View<'_> {
     }
 
     fn backups_where(&self, sql: &str, values: impl Params) -> Result<Vec<Backup>, ReadError> {
-        if self.level()? < level::SECOND {
-            return Ok(Vec::new());
-        }
         let mut found = self.many(sql, values, backup::read)?;
         found.sort_by_key(|backup| (backup.order, backup.id));
         Ok(found)

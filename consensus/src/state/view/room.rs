@@ -35,16 +35,16 @@ impl View<'_> {
     pub(in crate::state) fn reserved_by_all(&self, id: NodeId) -> Result<Reserved, ReadError> {
         let sql = format!("SELECT {} FROM nodes WHERE id = ?1", node::RESERVED_COLUMNS);
         let reserved = self.one(&sql, [node::key(id)], node::read_reserved)?.map(|(_, reserved)| reserved);
-        Ok(reserved.unwrap_or_default().counted_at(self.level()?))
+        Ok(reserved.unwrap_or_default().with_qemu())
     }
 
     pub fn reserved_by_node(&self) -> Result<BTreeMap<NodeId, Reserved>, ReadError> {
-        let (sql, level) = (format!("SELECT {} FROM nodes", node::RESERVED_COLUMNS), self.level()?);
+        let sql = format!("SELECT {} FROM nodes", node::RESERVED_COLUMNS);
         let lenient = Vec::from_iter(self.nodes()?.into_iter().filter(|node| node.host.overcommit.running_only));
         let mut idle = if lenient.is_empty() { BTreeMap::new() } else { self.idle_memory()? };
         idle.retain(|id, _| lenient.iter().any(|node| node.id == *id));
         let counted = |(node, reserved): (NodeId, Reserved)| {
-            let all = reserved.counted_at(level);
+            let all = reserved.with_qemu();
             (node, Reserved { memory: all.memory.saturating_sub(idle.remove(&node).unwrap_or_default()), ..all })
         };
         Ok(self.many(&sql, [], node::read_reserved)?.into_iter().map(counted).collect())

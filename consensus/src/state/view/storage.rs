@@ -12,7 +12,6 @@ use waifud_model::{
     command::{CreateVm, PreservedState},
     failover::{is_on_ceph, is_shared},
     ids::{NodeId, VmId},
-    level,
     name::{PoolName, VmName},
     node::Node,
     size::ByteSize,
@@ -50,7 +49,7 @@ impl View<'_> {
         let spec = &mut vm.spec;
         let is_gone =
             |image: &ImageRef| self.template_version(&image.template, image.version).map(|found| found.is_none());
-        if self.level()? >= level::SECOND && !spec.image.is_none() && is_gone(&spec.image)? {
+        if !spec.image.is_none() && is_gone(&spec.image)? {
             spec.hardware.installed |= spec.hardware.cd.as_ref() == Some(&spec.image);
             spec.image = ImageRef::none();
         }
@@ -93,12 +92,7 @@ impl View<'_> {
 
     /// The command that records a VM again, with the disks that its node has.
     pub fn comeback(&self, was: Vm) -> Result<CreateVm, ReadError> {
-        let (mut was, level) = (self.without_lost_images(was)?, self.level()?);
-        was.history.deletion.take_if(|_| level < level::THIRD);
-        if level < level::THIRD {
-            was.moves.epoch = 0;
-        }
-        was.history.deletion.iter_mut().filter(|_| level < level::FOURTH).for_each(|old| old.forwards.clear());
+        let mut was = self.without_lost_images(was)?;
         was.spec.hardware.devices = self.devices_left_for(&was)?;
         let past = Some(PreservedState::from(&was));
         Ok(CreateVm {
@@ -151,7 +145,7 @@ impl View<'_> {
             let by_replica = id.map(|id| self.vm(id)).transpose()?.flatten().is_none_or(|vm| {
                 vm.moves.replica.is_some() || (!vm.spec.failover.is_manual() && !vm.spec.is_on_ceph(&node.pools))
             });
-            if let Some(why) = spec.failover_misfit(&node.pools, self.level()?, by_replica) {
+            if let Some(why) = spec.failover_misfit(&node.pools, by_replica) {
                 return Ok(Some(why));
             }
         }

@@ -10,9 +10,6 @@ use waifud_model::{
 
 impl Reference {
     pub(super) fn add_https_ca(&mut self, new: &CertificateAuthority) -> Result<Reply, Reject> {
-        if !self.is_second_level() {
-            return Err(bad("ca"));
-        }
         if new.certificate.is_empty() {
             return Err(bad("certificate"));
         }
@@ -22,9 +19,6 @@ impl Reference {
     }
 
     pub(super) fn replace_node_ca(&mut self, new: &CertificateAuthority) -> Result<Reply, Reject> {
-        if !self.is_second_level() {
-            return Err(bad("ca"));
-        }
         if new.certificate.is_empty() {
             return Err(bad("certificate"));
         }
@@ -37,7 +31,7 @@ impl Reference {
     }
 
     pub(super) fn retire_https_ca(&mut self) -> Result<Reply, Reject> {
-        if !self.is_second_level() || self.state.https_cas.len() < 2 {
+        if self.state.https_cas.len() < 2 {
             return Err(bad("ca"));
         }
         self.state.https_cas.remove(0);

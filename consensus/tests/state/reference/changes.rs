@@ -46,7 +46,7 @@ impl Reference {
         self.put(vm, EventKind::Changed)
     }
 
-    /// Since feature level 2. Does not count as a change of the VM.
+    /// Does not count as a change of the VM.
     fn noted(&self, vm: Vm, asked: Option<Timestamp>) -> Vm {
         let power_at = vm.power_at.map(|last| {
             let next = Timestamp(last.0 + 1);
@@ -64,7 +64,7 @@ impl Reference {
         asked: Option<Timestamp>,
     ) -> Result<Reply, Reject> {
         let before = self.live(id, expect)?;
-        if asked.is_some() && (before.power_at.is_none() || before.power_at >= asked) {
+        if asked.is_some() && before.power_at >= asked {
             return Err(Reject::PowerChanged(id));
         }
         if desired == Desired::Paused && before.desired == Desired::Stopped {
@@ -104,9 +104,7 @@ impl Reference {
         let mut vm = before.clone();
         vm.spec.image = image.clone();
         (vm.instance, vm.disk_life) = (vm.instance.max(vm.history.highest_instance) + 1, vm.disk_life + 1);
-        if self.is_second_level() {
-            vm.history.remember(DiskSet::of(&before));
-        }
+        vm.history.remember(DiskSet::of(&before));
         self.images(&vm.spec)?;
         Ok(self.changed_vm(&before, vm))
     }

@@ -26,6 +26,7 @@ use waifud_model::{
     digest::Blake3,
     event::{EventKind, Subject},
     ids::{Generation, NodeId, TokenId, VmId},
+    level,
     name::TemplateName,
     node::Node,
     reject::Reject,
@@ -82,11 +83,6 @@ pub(crate) fn plain(reject: Reject) -> Reject {
 }
 
 impl Reference {
-    /// True since feature level 2.
-    pub(crate) fn is_second_level(&self) -> bool {
-        self.state.cluster.as_ref().is_some_and(|cluster| cluster.feature_level >= 2)
-    }
-
     pub(crate) fn apply(&mut self, index: u64, envelope: &Envelope) -> Result<(Reply, bool), Reject> {
         let mut next = self.clone();
         next.index = index;
@@ -162,7 +158,7 @@ impl Reference {
                     ca_key: init.ca_key.clone(),
                     cidr: init.cidr,
                     subnet_prefix: init.subnet_prefix,
-                    feature_level: 1,
+                    feature_level: init.level,
                 });
                 let (certificate, key) = (init.ca_cert.clone(), init.ca_key.clone());
                 self.state.https_cas = vec![CertificateAuthority { certificate, key }];
@@ -310,7 +306,7 @@ impl Reference {
                     return Err(Reject::NotDeleting(vm.id));
                 }
                 self.remove_vm(&vm);
-                Ok(self.done(Subject::Vm(vm.id, vm.name), EventKind::Deleted))
+                Ok(self.done(Subject::Vm(vm.id, vm.last_name().clone()), EventKind::Deleted))
             }
             Command::OpenConsole { vm, .. } => {
                 let vm = self.vm(*vm)?;
@@ -334,13 +330,10 @@ impl Reference {
             Command::RaiseFeatureLevel(wanted) => {
                 let cluster = self.state.cluster.as_mut().unwrap();
                 // Other tests cover the levels that halt a build.
-                if !matches!((cluster.feature_level, *wanted), (1, 2) | (2, 3) | (3, 4) | (4, 5)) {
+                if (cluster.feature_level, *wanted) != (level::BASE, level::FIFTH) {
                     return Err(Reject::BadFeatureLevel { wanted: *wanted, current: cluster.feature_level });
                 }
                 cluster.feature_level = *wanted;
-                for vm in self.state.vms.values_mut().filter(|_| *wanted == 2) {
-                    vm.power_at = Some(now);
-                }
                 Ok(self.done(Subject::Cluster, EventKind::Changed))
             }
         }
@@ -358,7 +351,6 @@ impl Reference {
             | Command::ExpireVm { .. } => return Ok(()),
             Command::Backup(command) => (backups::role(command), None),
             Command::Migration(command) => self.move_permission(command)?,
-            Command::Template(_) if !self.is_second_level() => return Err(bad("template")),
             Command::Template(command) => upstreams::permission(who, command),
             Command::Storage(command) => self.storage_permission(who, command)?,
             Command::AddNode(_) => match who {

@@ -147,9 +147,7 @@ impl Reference {
                 vm.moves.home.take_if(|home| home.node == current.to);
                 let pool = current.pool.map(|_| vm.spec.hardware.pool.clone());
                 let way_back = WayBack { node: source.id, pool, generation: vm.generation.next() };
-                vm.moves.way_back = (current.mode == Mode::Restart
-                    && self.state.cluster.iter().any(|cluster| cluster.feature_level >= 4))
-                .then_some(way_back);
+                vm.moves.way_back = (current.mode == Mode::Restart).then_some(way_back);
                 self.end_lease(&mut vm, "it has just moved");
                 self.give_to(&mut vm, current.to);
             }

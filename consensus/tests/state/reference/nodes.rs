@@ -101,14 +101,12 @@ impl Reference {
         vms.sort_by_key(|vm| vm.name.clone());
         for vm in vms {
             self.remove_vm(&vm);
-            self.event(Subject::Vm(vm.id, vm.name), EventKind::Deleted);
+            self.event(Subject::Vm(vm.id, vm.last_name().clone()), EventKind::Deleted);
         }
         self.state.nodes.remove(&id);
         self.shrunk.remove(&id);
-        if self.state.cluster.as_ref().unwrap().feature_level >= 2 {
-            for token in std::mem::take(&mut self.state.join_tokens).into_keys() {
-                self.event(Subject::Token(token), EventKind::Deleted);
-            }
+        for token in std::mem::take(&mut self.state.join_tokens).into_keys() {
+            self.event(Subject::Token(token), EventKind::Deleted);
         }
         Ok(self.done(Subject::Node(id, node.name), EventKind::Deleted))
     }

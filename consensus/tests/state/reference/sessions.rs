@@ -13,7 +13,6 @@ impl Reference {
     pub(super) fn session(&mut self, actor: &Actor, who: &Who, command: &SessionCommand) -> Result<Reply, Reject> {
         let now = self.state.log_time;
         match who {
-            _ if !self.is_second_level() => return Err(bad("session")),
             Who::Node(_) => return Err(Reject::NotAllowed { needed: Role::Viewer }),
             Who::Person(..) => {}
         }

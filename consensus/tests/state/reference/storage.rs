@@ -21,7 +21,6 @@ impl Reference {
         command: &StorageCommand,
     ) -> Result<(Option<Role>, Option<NodeId>), Reject> {
         match (who, command) {
-            _ if !self.is_second_level() => Err(bad("storage")),
             (_, StorageCommand::SetPools { node, .. }) => Ok((None, Some(*node))),
             (Who::Node(_), StorageCommand::Record { vm, .. }) => Ok((None, Some(self.vm(*vm)?.node))),
             (
@@ -86,7 +85,7 @@ impl Reference {
         }
         let mut vm = self.with_disks(before, snapshot, disks);
         let restored = before.history.restore.map(|restore| restore.born);
-        for old in before.spec.hardware.disks.iter().filter(|_| self.is_at_third_level()) {
+        for old in &before.spec.hardware.disks {
             let successor = disks.data.iter().find(|disk| disk.name == old.name);
             if successor.is_none_or(|disk| disk.born != old.born && restored != Some(old.born)) {
                 vm.history.detach(old.clone());
@@ -108,13 +107,13 @@ impl Reference {
         })
     }
 
-    /// Since feature level 2, a VM loses its template if that is a CD which is deleted.
+    /// A VM loses its template if that is a CD which is deleted.
     pub(super) fn forget_installers(&mut self, is_deleted: &dyn Fn(&ImageRef) -> bool) {
         let is_cd = |image: &ImageRef| {
             self.state.templates[&(image.template.clone(), image.version)].format == ImageFormat::Iso
         };
         let mut vms: Vec<Vm> = self.state.vms.values().cloned().collect();
-        vms.retain(|vm| self.is_second_level() && is_deleted(&vm.spec.image) && is_cd(&vm.spec.image));
+        vms.retain(|vm| is_deleted(&vm.spec.image) && is_cd(&vm.spec.image));
         vms.sort_by(|a, b| a.name.cmp(&b.name));
         for before in vms {
             let mut vm = before.clone();

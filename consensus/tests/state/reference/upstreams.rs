@@ -42,7 +42,7 @@ impl Reference {
         }
         let is_iso = |version: &TemplateVersion| version.format == ImageFormat::Iso;
         let newest = self.newest(&key.0).map(|newest| &self.state.templates[&(key.0.clone(), newest)]);
-        if self.is_at_third_level() && newest.is_some_and(|newest| is_iso(newest) != is_iso(version)) {
+        if newest.is_some_and(|newest| is_iso(newest) != is_iso(version)) {
             return Err(bad("template"));
         }
         let first = self.versions(&version.template).is_empty();
@@ -58,7 +58,7 @@ impl Reference {
     pub(super) fn remove_vm(&mut self, vm: &Vm) {
         self.state.vms.remove(&vm.id);
         self.state.schedules.retain(|schedule| schedule.target != ScheduleTarget::Vm(vm.id));
-        if self.is_second_level() && !vm.delete_now {
+        if !vm.delete_now {
             let end = self.state.log_time.plus(Duration::from_hours(168));
             images(vm)
                 .filter(|key| key.0 != TemplateName::none())

@@ -54,7 +54,7 @@ impl Reference {
             host < 48 && (2..=14).contains(&(host % 16)) && self.state.vms.values().all(|vm| vm.ip != *ip)
         };
         let last = self.last_host.get(&node.id).copied().unwrap_or(14);
-        let former = past.map(|past| past.ip).filter(|ip| self.is_at_third_level() || node.subnet.contains(ip));
+        let former = past.map(|past| past.ip);
         let next = (1..=13).map(|step| Ipv4Addr::from_bits(base + (last - 2 + step) % 13 + 2));
         let ip = match create.address {
             Some(chosen) => Some(chosen).filter(is_free).ok_or(bad("address"))?,
@@ -81,7 +81,7 @@ impl Reference {
             disk_life: past.map_or(1, |past| past.disk_life),
             reboots: past.map_or(0, |past| past.reboots),
             grace: None,
-            power_at: self.is_second_level().then_some(self.state.log_time),
+            power_at: Some(self.state.log_time),
             delete_now: false,
             cd_boot: None,
             removal: None,
@@ -91,25 +91,20 @@ impl Reference {
         Ok(self.put(vm, EventKind::Created))
     }
 
-    /// True if the CPUs of a VM with this desired state count: since feature level 2, only those of VMs that are on.
-    fn counts_cpus(&self, desired: Desired) -> bool {
-        desired != Desired::Stopped || !self.is_second_level()
-    }
-
     /// Checks that the node has enough capacity for what the VM needs in addition to `before`.
     pub(super) fn room(&self, node: &Node, spec: &VmSpec, desired: Desired, before: Option<&Vm>) -> Result<(), Reject> {
         let mut others = self.held_on(node.id);
         if let Some(own) = others.iter().position(|(vm, _)| Some(vm.id) == before.map(|vm| vm.id)) {
             others.remove(own);
         }
-        // Since feature level 2, each VM needs memory for QEMU, this one too.
-        let qemu = if self.is_second_level() { (others.len() as u64 + 1) * (80 << 20) } else { 0 };
+        // Each VM needs memory for QEMU, this one too.
+        let qemu = (others.len() as u64 + 1) * (80 << 20);
         let capacity = &node.capacity;
         let has = [u64::from(capacity.cpus), capacity.memory.as_bytes(), capacity.disk.as_bytes()];
-        let takes_cpus = self.counts_cpus(desired);
+        let takes_cpus = desired != Desired::Stopped;
         for (n, (resource, wanted)) in amounts(spec, takes_cpus).into_iter().enumerate() {
             let taken: u64 =
-                others.iter().map(|(vm, desired)| amounts(&vm.spec, self.counts_cpus(*desired))[n].1).sum();
+                others.iter().map(|(vm, desired)| amounts(&vm.spec, *desired != Desired::Stopped)[n].1).sum();
             let used = if resource == Resource::Memory { taken + qemu } else { taken };
             let free = u64::saturating_sub(has[n], used);
             if wanted > free && before.is_none_or(|before| amounts(&before.spec, takes_cpus)[n].1 < wanted) {
@@ -146,10 +141,6 @@ impl Reference {
         Ok(reply)
     }
 
-    pub(super) fn is_at_third_level(&self) -> bool {
-        self.state.cluster.as_ref().is_some_and(|cluster| cluster.feature_level >= 3)
-    }
-
     pub(super) fn with_deletion(&self, mut vm: Vm) -> Vm {
         let schedule =
             self.state.schedules.iter().find(|schedule| schedule.target == ScheduleTarget::Vm(vm.id)).cloned();
@@ -160,13 +151,13 @@ impl Reference {
             forwards: Vec::new(),
             devices: [].into(),
         };
-        vm.history.deletion = self.is_at_third_level().then(|| Box::new(deletion));
+        vm.history.deletion = Some(Box::new(deletion));
         vm
     }
 
     /// The VM that keeps others from having this name.
     pub(super) fn holder_of(&self, name: &VmName) -> Option<&Vm> {
-        let yields = |vm: &Vm| self.is_at_third_level() && vm.phase == Phase::Deleting && !vm.is_released();
+        let yields = |vm: &Vm| vm.phase == Phase::Deleting && !vm.is_released();
         self.state.vms.values().find(|vm| vm.name == *name && !yields(vm))
     }
 

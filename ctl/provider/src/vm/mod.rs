@@ -51,7 +51,7 @@ impl Resource for Vm {
 
     async fn import(job: &Job, id: &str) -> Result<Object> {
         let vm = job.value(job.client().vm(&id.parse().map_err(Error::usage)?).await?);
-        values::guest(&vm).map(|_| values::state(&vm, &Object::new())).ok_or_else(|| too_old(&vm.name))
+        Ok(values::state(&vm, &Object::new()))
     }
 
     async fn plan(job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
@@ -92,8 +92,7 @@ impl Resource for Vm {
 
     async fn delete(job: &Job, prior: &Object) -> Result<()> {
         let Some(vm) = find(job, prior).await? else { return Ok(()) };
-        // Nodes before version 0.4 have no forwards.
-        let forwards = job.client().forwards(Some(&vm.name)).await.map(|answer| answer.value).unwrap_or_default();
+        let forwards = job.client().forwards(Some(&vm.name)).await?.value;
         let vm = job.value(job.client().delete_vm(&vm.name).await?);
         for forward in forwards.iter().filter(|forward| forward.request().vm.is_some()) {
             job.warn(format!(
@@ -111,16 +110,13 @@ impl Resource for Vm {
 /// The VM with the guest of a state; none if it is deleted. Later requests of the job reach only that VM.
 async fn find(job: &Job, state: &Object) -> Result<Option<Found>> {
     let name: VmName = text(state, "name").parse().map_err(Error::usage)?;
-    let is_it = |vm: &Found| values::guest(vm).is_some_and(|guest| guest.to_string() == text(state, "id"));
+    let is_it = |vm: &Found| vm.guest_id.is_some_and(|guest| guest.to_string() == text(state, "id"));
     let id = text(state, "vm_id");
     let mut found = named(job, &name).await?.filter(is_it);
     let mut was_replaced = false;
     if found.is_none() {
         let all = job.value(job.client().vms(&Filter::default()).await?);
         found = all.iter().find(|vm| is_it(vm)).cloned();
-        if found.is_none() && all.iter().any(|vm| values::guest(vm).is_none()) {
-            return Err(too_old(&name));
-        }
         was_replaced = all.iter().any(|vm| vm.id.to_string() == id);
     }
     if !was_replaced && found.as_ref().is_none_or(|vm| vm.id.to_string() != id) {
@@ -162,12 +158,6 @@ async fn confirm_end(job: &Job, name: &VmName, id: &str, has_successor: bool) ->
         }
     };
     Err(Error::usage(format!("vm {name} {what}, and may still exist\n{remedy}\nTo forget it: tofu state rm 'ADDRESS'")))
-}
-
-fn too_old(name: &VmName) -> Error {
-    Error::usage(format!(
-        "the node that answered is too old to tell which VM has the guest of {name}\nUpgrade waifud on all nodes to 0.4 or later."
-    ))
 }
 
 /// The document for a dry run. `start_after` may name VMs that the same plan creates.

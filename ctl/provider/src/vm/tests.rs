@@ -154,11 +154,3 @@ fn invalid_values_are_named() {
         assert!(error.text.starts_with(name), "{error}");
     }
 }
-
-#[test]
-fn old_node_never_gives_the_wrong_guest() {
-    let first = vm::Vm { guest_id: None, ..web() };
-    assert_eq!(guest(&first), Some(first.id));
-    let replaced = vm::Vm { instance_id: instance_id(VmId::from_random([9; 16]), 1), ..first };
-    assert_eq!(guest(&replaced), None);
-}

@@ -18,7 +18,7 @@ use waifud_api::{
     user_data::UserDataInfo,
     vm::{TemplateRef, Vm},
 };
-use waifud_model::{cloud_init::instance_id, ids::VmId, name::TemplateName, vm::Desired};
+use waifud_model::{name::TemplateName, vm::Desired};
 
 /// The provider's own attributes, which only say how to make a change.
 const OPTIONS: [&str; 4] = ["wait_for", "reboot_if_needed", "on_template_change", "confirm_losses"];
@@ -118,13 +118,6 @@ pub(super) fn validate(config: &Object) -> Result<()> {
     document(config).map(drop)
 }
 
-/// The identity of a VM's guest; none if the node that answered is too old to tell.
-pub(super) fn guest(vm: &Vm) -> Option<VmId> {
-    // The first nine digits of an instance id are those of the guest's id, whatever its life.
-    let is_first_guest = vm.instance_id.get(..11) == instance_id(vm.id, 0).get(..11);
-    vm.guest_id.or(is_first_guest.then_some(vm.id))
-}
-
 /// Whether a VM has this value of an attribute, in any spelling.
 pub(super) fn has(vm: &Vm, name: &str, value: &Value) -> bool {
     document(&object(json!({ name: value }))).is_ok_and(|document| managed::matches(&document, vm))
@@ -159,7 +152,7 @@ fn observed(vm: &Vm) -> Object {
         .map(|disk| (disk.as_str(), json!(hardware.disk_pools.get(disk).cloned().unwrap_or_default())));
     let replica = vm.status.replica.as_ref();
     let translated = object(json!({
-        "id": guest(vm),
+        "id": vm.guest_id,
         "vm_id": vm.id,
         "address": vm.ip,
         "lan_addresses": vm.status.lan_addresses,

@@ -107,9 +107,9 @@ proptest! {
     #[test]
     fn exported_vm_applies_without_changes((it, data) in any_vm(), newest in any::<bool>(), with in any::<bool>()) {
         let templates = if newest { vec![known(&it.template)] } else { Vec::new() };
-        let document = vm(&it, with.then_some(data), &templates, level::FOURTH);
+        let document = vm(&it, with.then_some(data), &templates, level::BASE);
         let documents = [Document::Vm(Box::new(document.clone()))];
-        for (text, ending) in [(yaml(&documents, &[], &[]).unwrap(), "yaml"), (toml(&documents, &[], &[]).unwrap(), "toml")] {
+        for (text, ending) in [(yaml(&documents).unwrap(), "yaml"), (toml(&documents).unwrap(), "toml")] {
             let back = read_back(&text, ending).vms.remove(0).document;
             prop_assert_eq!(&back, &document, "{}", text);
             prop_assert_eq!(compare::compare(&back, &it), Difference::default(), "{}", text);
@@ -121,7 +121,7 @@ proptest! {
         let mut it = sample_node();
         it.labels = labels;
         let documents = [Document::Node(node(&it))];
-        for (text, ending) in [(yaml(&documents, &[], &[]).unwrap(), "yaml"), (toml(&documents, &[], &[]).unwrap(), "toml")] {
+        for (text, ending) in [(yaml(&documents).unwrap(), "yaml"), (toml(&documents).unwrap(), "toml")] {
             let back = read_back(&text, ending).nodes.remove(0).document;
             prop_assert_eq!(&back, &node(&it), "{}", text);
             let (fields, patch) = compare::labels(&back.labels.unwrap(), &it.labels);
@@ -143,7 +143,9 @@ fn known(template: &TemplateRef) -> Template {
 
 #[test]
 fn export_as_yaml_and_toml() {
-    let it = compare::tests::laden();
+    let mut it = compare::tests::laden();
+    it.hardware.multiqueue = true;
+    it.hardware.generation_id = true;
     let cloud_init = CloudInit {
         user_data: Some(UserDataIn::new(b"#cloud-config\npackages: [vim]\n".to_vec()).unwrap()),
         network_config: Some(UserDataIn::new(vec![0x1f, 0x8b, 0xff]).unwrap()),
@@ -158,7 +160,7 @@ fn export_as_yaml_and_toml() {
     let documents = [
         Document::Template(template(&templates[0]).unwrap()),
         Document::Node(node(&n1)),
-        Document::Vm(Box::new(vm(&it, Some(cloud_init), &templates, level::THIRD))),
+        Document::Vm(Box::new(vm(&it, Some(cloud_init), &templates, level::BASE))),
     ];
     expect![[r#"
         kind: template
@@ -202,7 +204,7 @@ fn export_as_yaml_and_toml() {
           base64: H4v/
         imds: v2
     "#]]
-    .assert_eq(&yaml(&documents, &[], &[]).unwrap());
+    .assert_eq(&yaml(&documents).unwrap());
     expect![[r#"
         [[template]]
         name = "debian-12"
@@ -250,7 +252,7 @@ fn export_as_yaml_and_toml() {
         [vm.network_config]
         base64 = "H4v/"
     "#]]
-    .assert_eq(&toml(&documents, &[], &[]).unwrap());
+    .assert_eq(&toml(&documents).unwrap());
 }
 
 /// A new VM without a model gets one that the cluster chooses.
@@ -259,7 +261,7 @@ fn exported_vm_keeps_its_cpu_model() {
     let mut it = sample();
     for model in ["host", "Skylake-Server", "x86-64-v3.ssbd"] {
         it.hardware.cpu_model = model.parse().unwrap();
-        let text = yaml(&[Document::Vm(Box::new(vm(&it, None, &[], level::THIRD)))], &[], &[]).unwrap();
+        let text = yaml(&[Document::Vm(Box::new(vm(&it, None, &[], level::BASE)))]).unwrap();
         assert!(text.contains(&format!("\ncpu_model: {model}\n")), "{text}");
     }
 }

@@ -19,7 +19,7 @@ use std::{
     path::{Path as FilePath, PathBuf},
 };
 use waifud_api::{
-    document::{ALL_KINDS, NodeDocument, TemplateDocument, VmDocument},
+    document::{KINDS, NodeDocument, TemplateDocument, VmDocument},
     firewall::NetRuleSpec,
     forward::ForwardCreate,
     user_data::UserDataIn,
@@ -91,7 +91,7 @@ pub(super) fn document(
 
 /// `vm, template, node, forward or rule`.
 fn kinds() -> String {
-    let [others @ .., last] = ALL_KINDS;
+    let [others @ .., last] = KINDS;
     format!("{} or {last}", others.join(", "))
 }
 

@@ -25,7 +25,7 @@ use std::{
 };
 use tree::Tree;
 use waifud_api::{
-    document::{ALL_KINDS, NodeDocument, VmDocument},
+    document::{KINDS, NodeDocument, VmDocument},
     forward::ForwardCreate,
 };
 use waifud_common::{files::read_input, text};
@@ -162,7 +162,7 @@ fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
 
 fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
     // stdin has no file extension, so TOML is recognised by the header of a list.
-    let listed = |line: &str| ALL_KINDS.iter().any(|kind| line.trim_end() == format!("[[{kind}]]"));
+    let listed = |line: &str| KINDS.iter().any(|kind| line.trim_end() == format!("[[{kind}]]"));
     let is_toml = match path.extension() {
         Some(ending) => ending.eq_ignore_ascii_case("toml"),
         None => text.lines().any(listed),

@@ -5,10 +5,7 @@ use super::super::{
     selection::labels,
 };
 use crate::{complete, confirm, context::Context, exit::Failure, output::Row as _};
-use waifud_api::{
-    backup::{BackupSchedule, TimedBackupSchedule},
-    vm::Vm,
-};
+use waifud_api::{backup::BackupSchedule, vm::Vm};
 use waifud_model::{
     labels::Label,
     name::{TargetName, VmName},
@@ -66,21 +63,20 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let is_change = !Terms { every, keep, at, verify_at }.is_empty() || no_at || no_verify_at;
     if !is_change && !off && !now {
-        return context.out.list(&context.value(context.client.timed_backup_schedules().await?));
+        return context.out.list(&context.value(context.client.backup_schedules().await?));
     }
     let labels = (all || !label.is_empty()).then(|| labels(label)).transpose()?;
-    let wanted = TimedBackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, next_at: None };
+    let wanted = BackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, next_at: None };
     if is_change {
         change(context, &in_full(context, &wanted).await?, Dropped { at: no_at, verify_at: no_verify_at }, now).await?;
     } else if off {
         end(context, &in_full(context, &wanted).await?, now).await?;
     }
-    let wanted = BackupSchedule { vm: wanted.vm, labels: wanted.labels, cluster, target: wanted.target, every, keep };
     if now { expire_now(context, context.client.expire_backups_now(&wanted), "backups").await } else { Ok(()) }
 }
 
 /// With the name of its VM and its target, as the list has them.
-async fn in_full(context: &Context, wanted: &TimedBackupSchedule) -> Result<TimedBackupSchedule, Failure> {
+async fn in_full(context: &Context, wanted: &BackupSchedule) -> Result<BackupSchedule, Failure> {
     let mut wanted = wanted.clone();
     if let Some(vm) = &mut wanted.vm {
         // It may be an id.
@@ -94,29 +90,28 @@ async fn in_full(context: &Context, wanted: &TimedBackupSchedule) -> Result<Time
     Ok(wanted)
 }
 
-fn is_same(one: &TimedBackupSchedule, other: &TimedBackupSchedule) -> bool {
+fn is_same(one: &BackupSchedule, other: &BackupSchedule) -> bool {
     (&one.vm, &one.labels, &one.target) == (&other.vm, &other.labels, &other.target)
 }
 
-fn covers(schedule: &TimedBackupSchedule, vm: &Vm) -> bool {
+fn covers(schedule: &BackupSchedule, vm: &Vm) -> bool {
     schedule.vm.as_ref() == Some(&vm.name)
         || schedule.labels.as_ref().is_some_and(|labels| vm.labels.contains_all(labels))
 }
 
-async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Dropped, now: bool) -> Result<(), Failure> {
+async fn change(context: &Context, wanted: &BackupSchedule, dropped: Dropped, now: bool) -> Result<(), Failure> {
     let Some(target) = &wanted.target else {
         // The cluster refuses it, and names its targets.
-        return set_rule(context, context.client.set_timed_backup_schedule(wanted), now).await.map(drop);
+        return set_rule(context, context.client.set_backup_schedule(wanted), now).await.map(drop);
     };
-    let is_its_own = |one: &&TimedBackupSchedule| is_same(one, wanted);
-    let old =
-        context.client.timed_backup_schedules().await?.value.iter().find(is_its_own).map(TimedBackupSchedule::terms);
+    let is_its_own = |one: &&BackupSchedule| is_same(one, wanted);
+    let old = context.client.backup_schedules().await?.value.iter().find(is_its_own).map(BackupSchedule::terms);
     let new = agree_on(context, &format!("{} to {target}", wanted.name()), old, wanted.terms(), dropped).await?;
     let Terms { every, keep, at, verify_at } = new;
-    let whole = TimedBackupSchedule { every, keep, at, verify_at, ..wanted.clone() };
+    let whole = BackupSchedule { every, keep, at, verify_at, ..wanted.clone() };
     set_rule(context, context.client.replace_backup_schedule(&whole), now).await?;
     context.progress.done(&format!("{}: backups to {target}", wanted.name()), &describe_change(old, new));
-    let all = context.value(context.client.timed_backup_schedules().await?);
+    let all = context.value(context.client.backup_schedules().await?);
     tell_next_run(context, at, all.iter().find(is_its_own).and_then(|listed| listed.next_at)).await?;
     if !all.iter().any(|schedule| schedule.cluster) {
         let when = at.map_or_else(|| "--every 1d".to_owned(), |at| format!("--at '{at}'"));
@@ -127,11 +122,7 @@ async fn change(context: &Context, wanted: &TimedBackupSchedule, dropped: Droppe
 }
 
 /// Asks if something has no schedule into any target without this one.
-async fn agree_to_end(
-    context: &Context,
-    own: &TimedBackupSchedule,
-    others: &[TimedBackupSchedule],
-) -> Result<(), Failure> {
+async fn agree_to_end(context: &Context, own: &BackupSchedule, others: &[BackupSchedule]) -> Result<(), Failure> {
     let mut vms = context.client.vms(&Default::default()).await?.value;
     vms.retain(|vm| covers(own, vm) && !others.iter().any(|other| covers(other, vm)));
     let whose = match vms.as_slice() {
@@ -143,15 +134,15 @@ async fn agree_to_end(
     confirm::agree(context, &format!("This is the last schedule that backs up {whose}. End it?")).await
 }
 
-async fn end(context: &Context, wanted: &TimedBackupSchedule, now: bool) -> Result<(), Failure> {
-    let all = context.client.timed_backup_schedules().await?.value;
+async fn end(context: &Context, wanted: &BackupSchedule, now: bool) -> Result<(), Failure> {
+    let all = context.client.backup_schedules().await?.value;
     let (own, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| is_same(one, wanted));
     if let Some(own) = own.first() {
         agree_to_end(context, own, &others).await?;
     }
-    let set = set_rule(context, context.client.set_timed_backup_schedule(wanted), now).await?;
+    let set = set_rule(context, context.client.set_backup_schedule(wanted), now).await?;
     let target = set.target.as_ref().map(ToString::to_string).unwrap_or_default();
-    let mut others = context.value(context.client.timed_backup_schedules().await?);
+    let mut others = context.value(context.client.backup_schedules().await?);
     others.retain(|other| other.target == set.target && !other.cluster && !set.cluster);
     if let Some(vm) = &set.vm {
         let has = context.value(context.client.vm(vm).await?).labels;

@@ -29,7 +29,7 @@ use waifud_import::{self as import, Machine, Plan};
 use waifud_model::{
     hardware::{CardMacs, CardModel, DiskBus},
     labels::Label,
-    level::{FIFTH, THIRD},
+    level::FIFTH,
     name::{DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
 };
@@ -164,12 +164,6 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
     let mut machine = import::read(file, &given)?;
     let mut plan = Plan::new(&mut machine, choices)?;
     drop(reading);
-    if plan.needs_third_level(&machine) && context.value(context.client.cluster().await?).feature_level < THIRD {
-        plan.keep_to_second_level(&mut machine);
-    }
-    if !plan.vm.description.is_empty() && context.value(context.client.cluster().await?).feature_level <= THIRD {
-        plan.keep_to_third_level();
-    }
     if plan.vm.protected && context.value(context.client.cluster().await?).feature_level < FIFTH {
         plan.keep_to_fourth_level();
     }

@@ -29,7 +29,7 @@ impl Model {
     fn of(size: u64) -> Self {
         let ids = (1..=size).map(NodeId::from_random);
         let member = Member { addr: ([10, 0, 0, 1], 1).into(), alive: false, since: Instant::now() };
-        let scale = Scale::of(size as usize, INTERVAL, true);
+        let scale = Scale::of(size as usize, INTERVAL);
         let node = |_| Node {
             pace: Pace { lively: 3 * scale.limit, ..Pace::default() },
             pulses: Pulses::default(),
@@ -39,7 +39,7 @@ impl Model {
         };
         let mut model = Self { nodes: ids.clone().map(|id| (id, node(id))).collect(), scale, exchanges: 0 };
         (0..5 * scale.limit).for_each(|_| model.round());
-        assert!(model.is_right() && model.nodes.values().all(|node| node.pace.is_calm(scale)));
+        assert!(model.is_right() && model.nodes.values().all(|node| node.pace.is_calm()));
         model
     }
 
@@ -65,7 +65,7 @@ impl Model {
                     has_changed = true;
                 }
             }
-            if round.misses_one || has_changed && node.pace.is_calm(scale) {
+            if round.misses_one || has_changed && node.pace.is_calm() {
                 node.known.entry(me).or_default().1 += 1;
                 self.stir(me);
             }
@@ -76,7 +76,7 @@ impl Model {
     fn stir(&mut self, me: NodeId) {
         let scale = self.scale;
         let node = self.node(me);
-        let was_calm = node.pace.is_calm(scale);
+        let was_calm = node.pace.is_calm();
         node.pace.stir(scale);
         if was_calm {
             neighbours(me, &node.members, &node.unanswered).into_iter().for_each(|other| self.exchange(me, other));
@@ -131,22 +131,17 @@ fn calm_cluster_gossips_rarely_and_finds_exactly_the_dead() {
                 model.round();
                 assert!(!model.has_false_deaths() && (round < within || model.is_right()), "{size}, round {round}");
             }
-            assert!(model.nodes.values().all(|node| node.pace.is_calm(model.scale)), "{size}");
+            assert!(model.nodes.values().all(|node| node.pace.is_calm()), "{size}");
         }
     }
 }
 
 #[test]
-fn node_among_released_ones_is_never_calm() {
-    assert!(!Pace::default().is_calm(Scale::of(3, INTERVAL, false)));
-}
-
-#[test]
 fn only_a_late_lively_node_among_many_slows_down() {
-    let length = |size, lively, late, is_sparing| {
-        let (pace, scale) = (Pace { lively, ..Pace::default() }, Scale::of(size, INTERVAL, is_sparing));
+    let length = |size, lively, late| {
+        let (pace, scale) = (Pace { lively, ..Pace::default() }, Scale::of(size, INTERVAL));
         pace.length(INTERVAL, Duration::from_millis(late), scale).as_millis()
     };
-    assert_eq!([2, 50, 9000].map(|late| length(100, 1, late, true)), [500, 1500, 2500]);
-    assert_eq!([length(20, 1, 50, true), length(100, 0, 50, true), length(100, 1, 50, false)], [500; 3]);
+    assert_eq!([2, 50, 9000].map(|late| length(100, 1, late)), [500, 1500, 2500]);
+    assert_eq!([length(20, 1, 50), length(100, 0, 50)], [500; 2]);
 }

@@ -11,8 +11,7 @@
 //!   tag               16 bytes, keyed with the cluster: other clusters on the network do not answer
 //! ```
 //!
-//! Each announcement is sent with two tags. Released versions know only the one that is keyed with the CA's certificate,
-//! but after the cluster has replaced its CA, a node that was off does not have the new one yet.
+//! The key is the cluster's id and not its CA, because a node that was off does not know a new CA yet.
 
 use super::{
     super::{Inner, dial},
@@ -64,34 +63,28 @@ impl Inbox {
     }
 }
 
-/// The tags of a node: keyed with the CA's certificate, and with the cluster's id.
-fn tags(identity: &Identity, node: [u8; ID]) -> [[u8; TAG]; 2] {
+fn tag(identity: &Identity, node: [u8; ID]) -> [u8; TAG] {
     let cluster = identity.subject().cluster.to_string();
-    let keys = [
-        blake3::derive_key("waifud 2026 node announcement v1", identity.ca_certificate()),
-        blake3::derive_key("waifud 2026 node announcement v2", cluster.as_bytes()),
-    ];
-    keys.map(|key| {
-        let mut tag = [0; TAG];
-        blake3::Hasher::new_keyed(&key).update(&node).finalize_xof().fill(&mut tag);
-        tag
-    })
+    let key = blake3::derive_key("waifud 2026 node announcement v2", cluster.as_bytes());
+    let mut tag = [0; TAG];
+    blake3::Hasher::new_keyed(&key).update(&node).finalize_xof().fill(&mut tag);
+    tag
 }
 
-fn encode(identity: &Identity) -> [Vec<u8>; 2] {
+fn encode(identity: &Identity) -> Vec<u8> {
     let node = identity.node().get().to_be_bytes();
-    tags(identity, node).map(|tag| [&HEAD[..], &node, &tag].concat())
+    [&HEAD[..], &node, &tag(identity, node)].concat()
 }
 
 /// The announcing node, if it belongs to the same cluster.
 fn decode(identity: &Identity, datagram: &[u8; LENGTH]) -> Option<NodeId> {
     let (node, shown) = datagram.strip_prefix(&HEAD)?.split_first_chunk::<ID>()?;
-    tags(identity, *node).iter().any(|tag| shown == tag).then(|| NodeId::new(u64::from_be_bytes(*node)))?
+    (shown == tag(identity, *node)).then(|| NodeId::new(u64::from_be_bytes(*node)))?
 }
 
 /// Sends one announcement to each of `targets`. Errors are only logged, because announcements are repeated.
 pub(super) fn send(inner: &Inner, targets: &[SocketAddr]) {
-    let announcements = encode(&inner.identity.borrow());
+    let announcement = encode(&inner.identity.borrow());
     let speaks_v6 = inner.socket.local_addr().is_ok_and(|addr| addr.is_ipv6());
     for target in targets {
         let destination = match target.ip() {
@@ -99,11 +92,9 @@ pub(super) fn send(inner: &Inner, targets: &[SocketAddr]) {
             IpAddr::V6(_) if !speaks_v6 => continue,
             _ => *target,
         };
-        for contents in &announcements {
-            let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
-            if let Err(error) = inner.socket.try_send(&transmit) {
-                tracing::debug!(%target, %error, "could not send an announcement");
-            }
+        let transmit = Transmit { destination, ecn: None, contents: &announcement, segment_size: None, src_ip: None };
+        if let Err(error) = inner.socket.try_send(&transmit) {
+            tracing::debug!(%target, %error, "could not send an announcement");
         }
     }
 }
@@ -142,15 +133,13 @@ mod tests {
         };
         let [ours, theirs] = [1, 2].map(|n| Ca::generate(ClusterId::from_random([n; 16])).unwrap());
         let (one, two, stranger) = (issue(&ours, 1), issue(&ours, 2), issue(&theirs, 3));
-        for datagram in encode(&one) {
-            let mut datagram: [u8; LENGTH] = datagram.try_into().unwrap();
-            assert_eq!(decode(&two, &datagram), Some(one.node()));
-            assert_eq!(decode(&stranger, &datagram), None);
-            datagram[HEAD.len()] ^= 1;
-            assert_eq!(decode(&two, &datagram), None, "the tag belongs to one node");
-        }
+        let mut datagram: [u8; LENGTH] = encode(&one).try_into().unwrap();
+        assert_eq!(decode(&two, &datagram), Some(one.node()));
+        assert_eq!(decode(&stranger, &datagram), None);
+        datagram[HEAD.len()] ^= 1;
+        assert_eq!(decode(&two, &datagram), None, "the tag belongs to one node");
         let new = Ca::generate(ours.cluster()).unwrap();
-        let heard = encode(&issue(&new, 4)).map(|datagram| decode(&two, &datagram.try_into().unwrap()));
-        assert_eq!(heard, [None, Some(NodeId::from_random(4))], "a node with a certificate of another CA");
+        let heard = decode(&two, &encode(&issue(&new, 4)).try_into().unwrap());
+        assert_eq!(heard, Some(NodeId::from_random(4)), "a node with a certificate of another CA");
     }
 }

@@ -5,7 +5,6 @@ use super::{Findings, Host};
 use crate::{DomainDetails, Element};
 use waifud_model::{
     hardware::{BRIDGES_MAX, CardModel, Hardware, VlanSet, Vlans, is_bridge_mac},
-    level,
     name::BridgeName,
     vm::Mac,
 };
@@ -20,7 +19,7 @@ pub(super) fn read(
 ) {
     // Without a model, QEMU emulates this one.
     let model = |card: &Element| card.get("model@type").unwrap_or("rtl8139").to_owned();
-    let first_kept = devices.all("interface").find(|card| bridge(card, details, host).is_ok());
+    let first_kept = devices.all("interface").find(|card| bridge(card, details).is_ok());
     hardware.card_model = match first_kept.or(devices.find("interface")).map(model) {
         Some(model) if !model.starts_with("virtio") => model.parse().unwrap_or(CardModel::E1000),
         _ => CardModel::Virtio,
@@ -29,7 +28,7 @@ pub(super) fn read(
     let mut tags = Vec::new();
     for card in devices.all("interface") {
         let name = card.get("mac@address").unwrap_or_default();
-        let bridge = match bridge(card, details, host) {
+        let bridge = match bridge(card, details) {
             Ok(_) if macs.len() == BRIDGES_MAX => Err(format!("is one more than {BRIDGES_MAX}")),
             other => other,
         };
@@ -79,8 +78,8 @@ fn vlans(card: &Element) -> Option<Vlans> {
 }
 
 /// The error continues "its network card, which".
-fn bridge(card: &Element, details: &DomainDetails, host: Host<'_>) -> Result<BridgeName, String> {
-    let loses_tags = card.find("vlan").is_some() && (host.feature_level < level::THIRD || vlans(card).is_none());
+fn bridge(card: &Element, details: &DomainDetails) -> Result<BridgeName, String> {
+    let loses_tags = card.find("vlan").is_some() && vlans(card).is_none();
     if card.find("virtualport").is_some() || loses_tags {
         return Err("needs Open vSwitch or a VLAN tag".to_owned());
     }

@@ -1,4 +1,4 @@
-//! What a VM keeps of a foreign domain from feature level 3 on. Each part is taken out of the XML, so that no loss names it.
+//! The optional hardware that a VM keeps of a foreign domain. Each part is taken out of the XML, so that no loss names it.
 
 use super::Findings;
 use crate::Element;

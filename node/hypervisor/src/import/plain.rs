@@ -109,7 +109,7 @@ pub fn hardware_summary(spec: &VmSpec) -> String {
         hardware.card_model.to_string(),
         hardware.macs.to_string(),
     ];
-    // These are empty for a VM of feature level 2, whose text must stay the same.
+    // These add nothing unless they are used: the text of a VM that is already imported must stay the same.
     let flags = [
         ("tpm", hardware.tpm),
         ("secure_boot", hardware.secure_boot),

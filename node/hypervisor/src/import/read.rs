@@ -39,15 +39,11 @@ pub fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host<'_>) -> 
     let mut found = Findings::default();
     state(domain, details, &mut found);
     let mut spec = VmSpec::new(0, ByteSize::ZERO, ByteSize::ZERO, ImageRef::none());
-    if host.feature_level >= level::THIRD {
-        extras::take(&mut xml, host.name, &mut spec.hardware, &mut found);
-    }
-    if host.feature_level >= level::FOURTH {
-        let mut devices = xml.find("devices").into_iter().flat_map(|devices| &devices.children);
-        spec.hardware.multiqueue = devices.any(|device| device.get("driver@queues").is_some());
-        spec.hardware.generation_id = xml.find("genid").is_some();
-        xml.remove(&["genid"]);
-    }
+    extras::take(&mut xml, host.name, &mut spec.hardware, &mut found);
+    let mut devices = xml.find("devices").into_iter().flat_map(|devices| &devices.children);
+    spec.hardware.multiqueue = devices.any(|device| device.get("driver@queues").is_some());
+    spec.hardware.generation_id = xml.find("genid").is_some();
+    xml.remove(&["genid"]);
     if host.feature_level >= level::FIFTH && xml.get("devices/memory@model") == Some("virtio-mem") {
         spec.hardware.virtio_mem = true;
         xml.remove(&["maxMemory"]);

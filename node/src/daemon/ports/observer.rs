@@ -251,8 +251,7 @@ fn seen(
         version: get(VERSION).map(str::to_owned),
         level: get(LEVEL).and_then(|text| text.parse().ok()).unwrap_or_default(),
         applied: get(APPLIED).and_then(|text| text.parse().ok()),
-        // Released versions do not publish it; they always have the first history.
-        history: if get(VERSION).is_some() { get(EPOCH).unwrap_or("0").parse().ok() } else { None },
+        history: get(EPOCH).and_then(|text| text.parse().ok()),
         refuses_in: failure.and_then(PeerError::no_member_in).filter(|history| *history > 0),
         changed: get(CHANGED).map(str::to_owned),
         copy: get(COPY).and_then(copies::read),

@@ -1,7 +1,7 @@
 //! Why the daemon could not start, or had to stop.
 
 use crate::{
-    cluster::recover::RecoverError,
+    cluster::{migrate::MigrateError, recover::RecoverError},
     daemon::{guest_services::GuestServicesError, workload::WorkloadError},
     facts::FactsError,
     listeners::{https::HttpsError, listen::ListenError},
@@ -73,6 +73,8 @@ pub enum RunError {
     /// The state is intact, so the remedy for damage would do harm.
     #[error(transparent)]
     Downgraded(StartError),
+    #[error(transparent)]
+    Older(#[from] MigrateError),
     #[error("the replicated state cannot be read. If its files are damaged: {MEND}. The cause")]
     State(#[from] waifud_consensus::ReadError),
     #[error("the image store cannot be opened")]
@@ -97,7 +99,15 @@ impl RunError {
     /// True if a restart would not help, because a person has to act first.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
-        matches!(self, Self::NoMember(_) | Self::Removed(_) | Self::NoIdentity(_) | Self::NoState(_) | Self::NoWitness)
+        matches!(
+            self,
+            Self::NoMember(_)
+                | Self::Removed(_)
+                | Self::NoIdentity(_)
+                | Self::NoState(_)
+                | Self::NoWitness
+                | Self::Older(MigrateError::SeveralNodes(_) | MigrateError::Unreadable(_))
+        )
     }
 }
 

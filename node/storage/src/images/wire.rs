@@ -6,7 +6,7 @@
 //!   answers:  u32 length, postcard Answer, then as many bytes as Answer::Part says
 //! ```
 //!
-//! The first release neither sends the last byte of a question nor reads it: postcard ignores bytes after a value.
+//! The last byte of a question follows the postcard value, and counts as 0 if it is missing.
 //! Nothing here trusts the other side: lengths are checked before memory is taken.
 
 use super::tree::encoded_max;
@@ -105,12 +105,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn questions_are_compatible_with_the_first_release() {
+    async fn last_byte_of_a_question_is_optional() {
         let request = Request { version: Blake3::of(b""), start: 1, end: 2 };
-        let (mut old, mut new) = (Vec::new(), Vec::new());
-        send(&mut old, &request).await.unwrap();
-        ask(&mut tokio::io::empty(), &mut new, request, true).await.unwrap_err();
-        assert_eq!(receive_flagged(&mut &old[..]).await.unwrap(), Some((request, false)));
-        assert_eq!(postcard::from_bytes(&new[4..]), Ok(request));
+        let (mut plain, mut flagged) = (Vec::new(), Vec::new());
+        send(&mut plain, &request).await.unwrap();
+        ask(&mut tokio::io::empty(), &mut flagged, request, true).await.unwrap_err();
+        assert_eq!(receive_flagged(&mut &plain[..]).await.unwrap(), Some((request, false)));
+        assert_eq!(postcard::from_bytes(&flagged[4..]), Ok(request));
     }
 }

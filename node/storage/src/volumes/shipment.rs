@@ -27,7 +27,6 @@ pub struct Route {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Holdings {
     /// How much of the VM each directory can hold above its reserve. Only before the first copy.
-    #[serde(default)]
     pub room: BTreeMap<PoolName, ByteSize>,
     /// See [`Deleted::run_time`](super::Deleted::run_time).
     pub(super) run_time: u64,
@@ -35,7 +34,6 @@ pub struct Holdings {
     pub complete: Vec<Snapshot>,
     pub(super) partial: Vec<SnapshotId>,
     /// Those whose files another program has written to.
-    #[serde(default)]
     pub(super) altered: BTreeSet<SnapshotId>,
 }
 

@@ -6,7 +6,6 @@ use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View
 use waifud_model::{
     event::Event,
     ids::VmId,
-    level,
     storage::{DiskSet, Lead},
     vm::{Phase, Vm},
 };
@@ -89,11 +88,7 @@ impl Notes {
             return Ok(Comparison::Ahead(Lead::Disks));
         }
         let overtaken = record.clone().with_counters_of(was);
-        let is_ahead = if view.level()? >= level::THIRD {
-            overtaken != *record || (record.generation <= was.generation && record != was)
-        } else {
-            overtaken.desired != record.desired
-        };
+        let is_ahead = overtaken != *record || (record.generation <= was.generation && record != was);
         Ok(if is_ahead { Comparison::Ahead(Lead::Counters) } else { Comparison::Settled })
     }
 }

@@ -11,7 +11,6 @@ use waifud_control::ports::Probe;
 use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
-    level,
     storage::{Ahead, Lead, StorageCommand},
     vm::{Phase, Vm},
 };
@@ -50,7 +49,7 @@ impl Notes {
             let is_reported = self.consensus.read(move |view| {
                 let recorded = view.all_ahead()?;
                 let is_known = |(ahead, _): &(Ahead, _)| ahead.lead != Lead::Disks || recorded.contains(ahead);
-                Ok(view.level()? < level::THIRD || this.find(view)?.iter().all(is_known))
+                Ok(this.find(view)?.iter().all(is_known))
             });
             if is_reported.await? || Instant::now() >= deadline {
                 return Ok(());
@@ -63,11 +62,11 @@ impl Notes {
     async fn round(self: &Arc<Self>, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
         let is_deleting = self.sweep(jobs).await?;
         let this = Arc::clone(self);
-        let read = move |view: &View<'_>| Ok((this.find(view)?, view.all_ahead()?, view.level()?));
-        let (found, mut recorded, level) = self.consensus.read(read).await?;
+        let read = move |view: &View<'_>| Ok((this.find(view)?, view.all_ahead()?));
+        let (found, mut recorded) = self.consensus.read(read).await?;
         recorded.retain(|ahead| ahead.vm.node == self.me);
         let mut commands = Vec::new();
-        for (ahead, _) in found.iter().filter(|(ahead, _)| level >= level::THIRD && !recorded.contains(ahead)) {
+        for (ahead, _) in found.iter().filter(|(ahead, _)| !recorded.contains(ahead)) {
             commands.push(StorageCommand::ReportAhead(Box::new(ahead.clone())));
         }
         let is_over = |old: &&Ahead| found.iter().all(|(ahead, _)| ahead.vm.id != old.vm.id);
@@ -162,12 +161,11 @@ impl Probe for NotesProbe {
         };
         let mut lines: Vec<_> = found.iter().take(SHOWN).map(line).collect();
         lines.extend((found.len() > SHOWN).then(|| format!("and {} more", found.len() - SHOWN)));
-        let is_possible = self.0.consensus.applied().borrow().level >= level::THIRD;
         let finding = Finding::warning(
             Check::Other,
             format!("this node has more of these VMs than the cluster's state records: {}", lines.join("; ")),
             "the guests keep their disks, but the disks cannot be changed, and VMs without a record take no commands",
-            if is_possible { "waifuctl adopt" } else { "waifuctl cluster upgrade; waifuctl adopt" },
+            "waifuctl adopt",
         );
         left.into_iter().chain([finding.about(self.topic())]).collect()
     }

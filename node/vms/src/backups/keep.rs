@@ -12,8 +12,7 @@ impl Backups {
     /// Writes the marks that a target lacks: for this backup, or for all that the list has as kept.
     pub async fn mark_kept(&self, target: &Target, only: Option<Sha256>) -> Result<()> {
         let mut kept = BTreeSet::from_iter(only);
-        // Before that level nothing could be kept, and the backups of other clusters look like kept ones.
-        if only.is_none() && self.node.consensus.applied().borrow().level >= waifud_model::level::THIRD {
+        if only.is_none() {
             let listed = self.listed(target).await?.into_iter();
             kept.extend(listed.filter(|one| !one.scheduled && !one.foreign && !one.deleted).map(|one| one.id));
         }

@@ -15,7 +15,6 @@ use waifud_model::{
     command::Actor,
     digest::Sha256,
     ids::NodeId,
-    level,
     size::ByteSize,
     time::Timestamp,
 };
@@ -50,13 +49,10 @@ impl Backups {
         kept.extend(listed.iter().filter(|backup| !backup.scheduled && !backup.foreign).map(|backup| backup.id));
         let record = |stored: &Stored| {
             let (cluster, history) = catalog::origin(stored);
-            let is_own = match &lineage {
-                Some(lineage) => lineage.includes(history, Timestamp(stored.time_ms)),
-                None => history == 0 || history == self.history(),
-            };
+            let is_own = lineage.includes(history, Timestamp(stored.time_ms));
             let backup = catalog::record(stored, &target.name, !is_own || cluster != self.node.cluster)?;
             let scheduled = backup.scheduled && !kept.contains(&backup.id);
-            Some(Backup { foreign: backup.foreign && lineage.is_some(), scheduled, ..backup })
+            Some(Backup { scheduled, ..backup })
         };
         let mut found: Vec<_> = stored.iter().filter_map(record).collect();
         let foreign: BTreeSet<_> = found.iter().filter(|backup| backup.foreign).map(|backup| backup.id).collect();
@@ -65,7 +61,7 @@ impl Backups {
             true => (has_vanished(backup) || lacks_mark(backup)) && !backup.deleted,
             false => backup.deleted || backup.foreign,
         };
-        // One that has returned, or that was listed before feature level 3, is listed again.
+        // One that has returned, or that the list has as this cluster's own although it is foreign, is listed again.
         let over: Vec<_> = listed.extract_if(.., is_over).map(|backup| backup.id).collect();
         self.drop_records(target, over.clone()).await?;
 
@@ -100,20 +96,17 @@ impl Backups {
         Ok(())
     }
 
-    /// The histories of this cluster, with the present one recorded. None before feature level 3.
-    pub(super) async fn lineage(&self) -> Result<Option<Lineage>> {
+    /// The histories of this cluster, with the present one recorded.
+    pub(super) async fn lineage(&self) -> Result<Lineage> {
         let consensus = &self.node.consensus;
         let history = self.history();
-        if consensus.applied().borrow().level < level::THIRD {
-            return Ok(None);
-        }
         let mut lineage = consensus.read(|view| view.lineage()).await?;
         if lineage.present() != history {
             self.propose(BackupCommand::BeginHistory(history, self.end_of_earlier(history).await?)).await?;
             consensus.linearize(CURRENT_WITHIN).await.map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
             lineage = consensus.read(|view| view.lineage()).await?;
         }
-        Ok(Some(lineage))
+        Ok(lineage)
     }
 
     /// A time after all backups of this cluster's other histories that exist now. Their clocks may have been ahead.

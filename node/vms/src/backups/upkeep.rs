@@ -96,7 +96,6 @@ struct Settings {
     schedules: Schedules,
     hour: u64,
     leads: bool,
-    level: u32,
 }
 
 impl Backups {
@@ -142,8 +141,7 @@ impl Backups {
         let consensus = &self.node.consensus;
         let (targets, schedules) = consensus.read(|view| Ok((view.backup_targets()?, view.all_schedules()?))).await?;
         let leads = consensus.status().borrow().role == Role::Leader;
-        let level = consensus.applied().borrow().level;
-        Ok(Settings { targets, schedules, hour: SystemClock.now().0 / HOUR_MS, leads, level })
+        Ok(Settings { targets, schedules, hour: SystemClock.now().0 / HOUR_MS, leads })
     }
 
     /// Starts an activity, unless it runs, rests or is done.

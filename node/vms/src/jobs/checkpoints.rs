@@ -9,7 +9,6 @@ use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::{
     digest::{Blake3, Sha256},
     ids::{SnapshotId, VmId},
-    level,
     name::TargetName,
     storage::DiskSet,
     vm::Vm,
@@ -73,10 +72,6 @@ impl Jobs {
     }
 
     async fn targets_with_checkpoints(&self, vm: &Vm) -> Result<Vec<Blake3>> {
-        // A node that goes back to an earlier version could not read such a snapshot.
-        if self.consensus.applied().borrow().level < level::THIRD {
-            return Ok(Vec::new());
-        }
         let rules = self.consensus.read(|view| view.all_schedules()).await?.of_backups(Some(vm));
         Ok(rules.iter().filter(|(_, rule)| rule.every.length() < COMPARED_WITHIN).map(|(name, _)| key(name)).collect())
     }

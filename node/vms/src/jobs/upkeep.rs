@@ -19,7 +19,6 @@ use waifud_consensus::recover::epoch;
 use waifud_model::{
     command::Command,
     ids::{NodeId, SnapshotId, VmId},
-    level,
     storage::{DiskSet, Keep, KeepRule, Retention, RuleChange, Schedules, Series, StorageCommand},
 };
 use waifud_storage::volumes::{Snapshot, SnapshotKind};
@@ -159,9 +158,6 @@ impl Jobs {
 
     /// What is kept now of snapshots or backups whose schedules say `keep`. Has that rule recorded if it is new.
     pub(crate) async fn rule_in_force(&self, series: Series, keep: KeepRule, is_costly: bool) -> Result<KeepRule> {
-        if self.consensus.applied().borrow().level < level::THIRD {
-            return Ok(keep);
-        }
         let key = series.clone();
         let (known, lineage) = self.consensus.read(move |view| Ok((view.retention(&key)?, view.lineage()?))).await?;
         let status = self.consensus.status().borrow().clone();

@@ -26,7 +26,6 @@ use waifud_common::{
 use waifud_model::{
     ids::{NodeId, VmId},
     lease::LASTS,
-    level,
     name::VmName,
     storage::PoolHealth,
     time::Timestamp,
@@ -204,7 +203,7 @@ impl Migrator {
 
     async fn records(&self, holder: &mut Holder) -> Result<Arc<BTreeMap<VmId, Vm>>> {
         let (me, applied) = (self.me, *self.jobs.consensus.applied().borrow());
-        if applied.level >= level::FOURTH && holder.records.1 != Some(applied.index) {
+        if holder.records.1 != Some(applied.index) {
             let read = self.jobs.consensus.read(move |view| {
                 let pools = view.node(me)?.map(|node| node.pools).unwrap_or_default();
                 let wants_one = |vm: &Vm| !vm.spec.failover.is_manual() && !vm.spec.is_on_ceph(&pools);

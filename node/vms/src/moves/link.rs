@@ -60,13 +60,13 @@ pub(crate) enum Request {
     HandIn(VmId, TaskId),
     /// A round for this replica, which needs these images, follows the answer.
     Round(VmId, TaskId, BTreeMap<String, u64>),
-    /// Why could the node not start this guest? Since feature level 4.
+    /// Why could the node not start this guest?
     Judge(Guest),
-    /// A [`Self::Survey`] for a VM that [returns](super::returns). Since feature level 4.
+    /// A [`Self::Survey`] for a VM that [returns](super::returns).
     SurveyReturn(VmId, BTreeMap<PoolName, ByteSize>),
-    /// Each gets an [`Answer`](crate::leases::Answer). Since feature level 4.
+    /// Each gets an [`Answer`](crate::leases::Answer).
     Leases(Vec<crate::leases::Ask>),
-    /// The last lease that the sender has given back to the quorum, for a VM in this epoch. Since feature level 4.
+    /// The last lease that the sender has given back to the quorum, for a VM in this epoch.
     EndedLease(VmId, u32),
 }
 
@@ -75,10 +75,8 @@ pub(crate) struct Verdict {
     pub(crate) host: HostFacts,
     pub(crate) problems: Vec<String>,
     /// The copies that would give way.
-    #[serde(default)]
     pub(crate) erases: Vec<String>,
     /// How much it has of a returning VM, in an old copy.
-    #[serde(default)]
     pub(crate) has: ByteSize,
 }
 
@@ -87,7 +85,6 @@ pub(crate) struct Verdict {
 pub(crate) struct Welcome {
     pub(crate) images: BTreeMap<String, PathBuf>,
     pub(crate) log: PathBuf,
-    #[serde(default)]
     pub(crate) io_uring: IoUring,
 }
 

@@ -12,7 +12,6 @@ use crate::jobs::{Result, queue::Job, snapshots::Wanted};
 use waifud_common::causes::chain;
 use waifud_model::{
     ids::{SnapshotId, VmId},
-    level,
     migration::Migration,
     vm::Vm,
 };
@@ -34,8 +33,7 @@ impl Load {
 impl Migrator {
     /// Takes the point of a VM that leaves an emptied node. The move does not depend on it.
     pub(super) async fn mark_departure(&self, job: &Job, vm: &Vm, migration: &Migration, load: &Load) {
-        let is_known = self.jobs.consensus.applied().borrow().level >= level::FOURTH;
-        if !is_known || load.nodes[0].evacuation.is_none() || vm.moves.home.is_some() || !load.suits_points(vm) {
+        if load.nodes[0].evacuation.is_none() || vm.moves.home.is_some() || !load.suits_points(vm) {
             return;
         }
         let id = SnapshotId::from_random(migration.id.get() ^ 3);

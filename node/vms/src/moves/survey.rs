@@ -17,7 +17,6 @@ use waifud_control::ports::{Judgement, Survey};
 use waifud_hypervisor::{HostFacts, libvirt::probe_xml};
 use waifud_model::{
     failover::{is_on_ceph, is_shared},
-    level,
     migration::{Migration, Mode},
     name::{PoolName, SnapshotName},
     node::Node,
@@ -196,8 +195,9 @@ impl Migrator {
                 survey.erases = erases;
                 let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
                 survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));
-                let can_ask = self.jobs.consensus.applied().borrow().level >= level::FOURTH;
-                if let Some(guest) = here.guest.as_ref().filter(|_| can_ask && migration.mode == Mode::Live) {
+                if let Some(guest) = &here.guest
+                    && migration.mode == Mode::Live
+                {
                     survey.judgement = Some(match probe_xml(&guest.to_string()) {
                         Ok(xml) => self.ask_judgement(migration.to, Guest::Running(xml)).await,
                         Err(why) => Judgement::Unanswered(why.to_string()),

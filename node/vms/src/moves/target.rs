@@ -18,13 +18,12 @@ use waifud_hypervisor::Line;
 use waifud_model::{
     digest::Sha256,
     ids::{NodeId, TaskId, VmId},
-    level,
     name::{PoolName, TemplateName},
     size::ByteSize,
     template::{ImageFormat, Source, TemplateVersion},
     vm::Vm,
 };
-use waifud_storage::volumes::{Departure, DiskFile, VolumeError, wire::Wire};
+use waifud_storage::volumes::{DiskFile, VolumeError, wire::Wire};
 
 /// How long this node may be behind the source, with its replica or with an earlier move of the VM.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
@@ -86,7 +85,7 @@ impl Migrator {
         let current = self.read(vm).await?.and_then(|record| record.moves.current);
         self.cleared_up(vm, current.map(|current| current.id)).await?;
         let host = self.jobs.hypervisor.host_facts(vm).await?;
-        let mut expendable = self.expendable().await?;
+        let mut expendable = self.jobs.expendable_copies().await?;
         let mut has = ByteSize::ZERO;
         if is_return && let Some(base) = self.base_of_return(vm).await? {
             expendable.retain(|copy| *copy != base);
@@ -108,14 +107,6 @@ impl Migrator {
             problems.extend(self.in_the_way(vm).await?);
         }
         Ok(Verdict { host, problems, erases: erases.into_iter().collect(), has })
-    }
-
-    /// What may give way to a move. An older source would not show that in its plan.
-    async fn expendable(&self) -> Result<Vec<Departure>> {
-        if self.jobs.consensus.applied().borrow().level < level::FOURTH {
-            return Ok(Vec::new());
-        }
-        self.jobs.expendable_copies().await
     }
 
     async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
@@ -223,7 +214,9 @@ impl Migrator {
         {
             pools.build_on(base).await?;
         }
-        let _hold = pools.hold(vm, note.needed, images.keys().cloned().collect(), &self.expendable().await?).await?;
+        let _hold = pools
+            .hold(vm, note.needed, images.keys().cloned().collect(), &self.jobs.expendable_copies().await?)
+            .await?;
         pools.expect(&record);
         let logs = self.logs.clone();
         on_file(logs.path(vm), move |_| logs.remove(vm)).await?;

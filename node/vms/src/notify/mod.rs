@@ -19,7 +19,6 @@ use waifud_model::{
     command::{Actor, Command, Origin, RequestKey},
     digest::Blake3,
     ids::NodeId,
-    level,
 };
 use waifud_tasks::{Next, Periodic, RoundError};
 
@@ -93,7 +92,7 @@ pub async fn maintain_heartbeat(consensus: Handle, periodic: Periodic) {
 
 /// Records that this node is stopped on purpose, so that no alert reports it as down while no VM should run on it.
 pub async fn take_leave(consensus: &Handle, me: NodeId) -> Result<(), RoundError> {
-    if consensus.check_level(level::THIRD).is_err() || !consensus.read(|view| view.notify()).await?.reaches_anyone() {
+    if !consensus.read(|view| view.notify()).await?.reaches_anyone() {
         return Ok(());
     }
     let key = format!("off/{}", rand::random::<u64>());

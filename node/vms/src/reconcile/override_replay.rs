@@ -51,7 +51,7 @@ enum Verdict {
 fn verdict(me: NodeId, request: &Override, record: Option<&Vm>, proposed: bool, seen: Option<VmState>) -> Verdict {
     let Some(vm) = record.filter(|vm| vm.node == me && vm.phase == Phase::Live) else { return Verdict::Done };
     let is_same = vm.desired == request.desired;
-    // From feature level 2 on, the time of the last power command shows whether the record contains the override. Before, a new
+    // The time of the last power command shows whether the record contains the override. For one without that time, a new
     // generation shows it.
     let is_agreed = if request.asked.is_some() { !request.is_last(vm) } else { proposed || !request.is_last(vm) };
     match (is_same, is_agreed) {

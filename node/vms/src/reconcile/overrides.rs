@@ -36,10 +36,10 @@ pub struct Override {
     pub desired: Desired,
     /// How long the guest may take to shut down, in seconds.
     pub grace: Option<u32>,
-    /// The generation that it is based on. Before feature level 2, a record with another generation means that a later decision was
+    /// The generation that it is based on. Without `asked`, a record with another generation means that a later decision was
     /// made, or one that did not know of this command.
     pub base: Generation,
-    /// When it was given, in the cluster's time: after the last power command that was known here. None before feature level 2.
+    /// When it was given, in the cluster's time: after the last power command that was known here. None in a file that waifud 0.1 stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<Timestamp>,
     /// When it was given, by this host's clock. A guest that was started earlier does not fulfil it.

@@ -51,7 +51,7 @@ pub(super) struct Tokens {
 impl Tokens {
     pub(super) fn new(connection: Connection) -> Result<Self> {
         let description = "x".repeat(200);
-        let create = ApiTokenCreate { role: Role::Viewer, description, valid_seconds: None, scope: None };
+        let create = ApiTokenCreate { description, ..ApiTokenCreate::new(Role::Viewer) };
         Ok(Self { connection, body: serde_json::to_vec(&create)?.into() })
     }
 }

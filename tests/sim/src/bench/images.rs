@@ -13,7 +13,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     time::{Duration, Instant},
 };
-use waifud_api::{client::IdempotencyKey, vm::VmCreate};
+use waifud_api::{client::IdempotencyKey, template::VersionUpload, vm::VmCreate};
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS},
     lab::{Host, Lab, WebServer, eventually, promptly},
@@ -63,7 +63,8 @@ async fn by_waifud(cluster: &Cluster) -> Result<Duration> {
     // Cordoned nodes make no second copy.
     for_receivers("cordon")?;
     let name = "tiny".parse()?;
-    let added = client.upload_template(&name, None, &cluster.host(1).path(DIR).join("image"), |_, _| ()).await?.value;
+    let image = cluster.host(1).path(DIR).join("image");
+    let added = client.upload_version(&name, &VersionUpload::default(), &image, |_, _| ()).await?.value;
     for node in RECEIVERS {
         let has_heard = async || cluster.client(node).template(&name).await.ok()?.value.versions.pop()?.nodes.pop();
         waifud_tests::cluster::wait("the announcement of the image", has_heard).await?;

@@ -9,7 +9,7 @@ use waifud_model::{
 };
 
 /// Creates the cluster, and the token for [`add_node`].
-pub(crate) fn init(cluster: ClusterId, subnet_prefix: u8, node: NewNode) -> [Command; 2] {
+pub(crate) fn init(cluster: ClusterId, subnet_prefix: u8, node: NewNode, level: u32) -> [Command; 2] {
     let (ca_cert, ca_key) = (b"certificate".to_vec(), b"key".to_vec());
     let expires_at = Timestamp(u64::MAX >> 1);
     let join = JoinToken { id: token(), key: [1; 32], expires_at, uses_left: 100, created_at: Timestamp(0) };
@@ -21,6 +21,7 @@ pub(crate) fn init(cluster: ClusterId, subnet_prefix: u8, node: NewNode) -> [Com
             cidr: DEFAULT_CIDR,
             subnet_prefix,
             node,
+            level,
         })),
         Command::CreateJoinToken(join),
     ]

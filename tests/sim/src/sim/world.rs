@@ -100,8 +100,11 @@ impl World {
         let founder = hosts.first().context("there are no hosts")?;
         self.start(founder).await?;
         self.handle(founder.id)?.bootstrap().await?;
+        // Some clusters are in the middle of an upgrade from the last release until everything is repaired.
+        let level = if self.rng.permille(700) { level::NEWEST } else { level::BASE };
         // The smallest subnets have room for thirteen guests a node, so that addresses are reused.
-        let [init, join] = founding::init(ClusterId::from_random(self.rng.bytes()), 28, join_data(founder.number)?);
+        let [init, join] =
+            founding::init(ClusterId::from_random(self.rng.bytes()), 28, join_data(founder.number)?, level);
         self.as_root(founder.id, "init", init).await?;
         self.as_root(founder.id, "join-token", join).await?;
         let api = ApiToken {
@@ -118,9 +121,6 @@ impl World {
             creators: Vec::new(),
         };
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
-        // Some clusters are in the middle of an upgrade from the last release until everything is repaired.
-        let level = if self.rng.permille(700) { level::NEWEST } else { level::NEWEST - 1 };
-        self.raise_level(level).await?;
         for host in &hosts[1..] {
             let mut new = join_data(host.number)?;
             if self.witness == Some(host.id) {

@@ -4,7 +4,6 @@ use super::{add_target, with_vm};
 use crate::lines::ctl;
 use anyhow::Result;
 use waifud_api::backup::BackupQuery;
-use waifud_model::level;
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
     lab::{BackupTargets, Lab},
@@ -15,10 +14,6 @@ use waifud_tests::{
 async fn tasks_are_listed_and_cancelled_across_versions() -> Result<()> {
     let targets = BackupTargets::new()?;
     let cluster = Cluster::start_released(Lab::plain(3)?, WITHOUT_GUESTS).await?;
-    if cluster.status(1).await?.feature_level < level::SECOND {
-        // That release has no tasks.
-        return Ok(());
-    }
     let mut cluster = with_vm(cluster, &targets).await?;
     add_target(&cluster, &targets, "nas", &format!("{} --rate 64K", targets.text("nas")))?;
     cluster.upgrade(1, WITHOUT_GUESTS)?;

@@ -4,7 +4,7 @@ use super::{add_target, check_content, listed, with_vm};
 use crate::lines::{ctl, refused, shows};
 use anyhow::{Context as _, Result};
 use std::fs;
-use waifud_api::backup::{Backup, TimedBackupSchedule};
+use waifud_api::backup::{Backup, BackupSchedule};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
     lab::{BackupTargets, Lab, ShiftedClock, program},
@@ -124,8 +124,7 @@ async fn backup_and_snapshot_come_at_their_minute() -> Result<()> {
         assert!(is_done && said.contains("of Asia/Kathmandu"), "{said}");
     }
     let client = cluster.client(1);
-    assert_eq!(client.timed_schedules().await?.value[0].next_at.map(|at| at.0.0), Some(minute * 60_000));
-    assert_eq!(client.backup_schedules().await?.value.len(), 1, "older programs read the list");
+    assert_eq!(client.schedules().await?.value[0].next_at.map(|at| at.0.0), Some(minute * 60_000));
     tokio::time::sleep(std::time::Duration::from_mins(minute).saturating_sub(std::time::UNIX_EPOCH.elapsed()?)).await;
     let name = "db".parse()?;
     let snapshot = wait("the snapshot", async || client.snapshots(&name).await.ok()?.value.pop()).await?;
@@ -148,11 +147,11 @@ async fn second_schedule_ends_no_first(cluster: &Cluster) -> Result<()> {
     ctl(cluster, "backup schedule db --verify-at 05:00")?;
     let client = cluster.client(1);
     let request = |every: &str| -> Result<_> {
-        Ok(TimedBackupSchedule { vm: Some("db".parse()?), every: Some(every.parse()?), ..Default::default() })
+        Ok(BackupSchedule { vm: Some("db".parse()?), every: Some(every.parse()?), ..Default::default() })
     };
-    let rarer = client.set_timed_backup_schedule(&request("1mo")?).await;
+    let rarer = client.set_backup_schedule(&request("1mo")?).await;
     assert!(rarer.is_err_and(|error| error.to_string().contains("would protect less")));
-    client.set_timed_backup_schedule(&request("1d")?).await?;
+    client.set_backup_schedule(&request("1d")?).await?;
     let dropped = ctl(cluster, "backup schedule db --no-at")?;
     assert!(dropped.contains("every 1d, keep 7d,3mo, verify at 05:00; it replaces: every 1d at 03:00,"), "{dropped}");
     Ok(())

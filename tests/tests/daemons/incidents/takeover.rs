@@ -2,12 +2,12 @@
 //! until it discards its own state. If no node is left, `waifud restore` does the same from a backup. The tests run the commands
 //! that the messages print.
 
-use crate::support::{key, label, small, text, with_template};
-use anyhow::{Context, Result, bail, ensure};
-use std::{fs, process::Stdio};
+use crate::support::{key, label, refused, small, text, waifud, with_template};
+use anyhow::{Context, Result, ensure};
+use std::fs;
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
-    lab::{Lab, program},
+    lab::Lab,
 };
 
 const DATA: &str = "/var/lib/waifud";
@@ -24,24 +24,6 @@ async fn three_with_vms() -> Result<Cluster> {
         cluster.client(1).create_vm(&request, &key(node)).await?;
     }
     Ok(cluster)
-}
-
-/// Runs a `waifud` command on a host, and returns all that it prints. That is the error if it fails.
-fn waifud(cluster: &Cluster, at: usize, arguments: &[&str]) -> Result<String> {
-    let output = cluster.host(at).command(program("waifud")?).args(arguments).stdin(Stdio::null()).output()?;
-    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-    ensure!(output.status.success(), "{printed}");
-    Ok(printed)
-}
-
-/// Runs a `waifud` command that must fail with a message that contains `words`, and returns the message.
-fn refused(cluster: &Cluster, at: usize, arguments: &[&str], words: &str) -> Result<String> {
-    let message = match waifud(cluster, at, arguments) {
-        Ok(printed) => bail!("{arguments:?} succeeded on n{at}: {printed}"),
-        Err(error) => error.to_string(),
-    };
-    ensure!(message.contains(words) && !message.contains("waifud init"), "{message}");
-    Ok(message)
 }
 
 /// Runs the commands that follow `after` in a message, up to the end of the sentence, and returns what they print.

@@ -1,11 +1,12 @@
-//! Compatibility: programs and files for an earlier release work with this version. `tests/released` has a directory for each released
-//! commit, with its commands, API, metrics, settings, and the state of a cluster with its disks and backups.
+//! Compatibility with releases. `tests/released` has a directory for each released commit, with the state of a cluster, its disks and
+//! its backups. That of the last release also has its commands, API, metrics and settings.
 
 mod api;
 mod commands;
 mod disks;
+mod migration;
 mod schema;
-mod state;
+pub(crate) mod state;
 
 use super::support::run;
 use anyhow::{Context, Result, ensure};
@@ -14,14 +15,39 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
+use tempfile::TempDir;
+use waifud_api::event::Event;
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS},
+    lab::{Lab, ShiftedClock},
+};
 
+pub(crate) const LAST: &str = "4fdd1a4";
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
 
+pub(crate) fn release(commit: &str) -> PathBuf {
+    Path::new(RELEASED).join(commit)
+}
+
 /// The directories of all releases.
-fn releases() -> Result<Vec<PathBuf>> {
+pub(crate) fn releases() -> Result<Vec<PathBuf>> {
     let found = fs::read_dir(RELEASED)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     ensure!(!found.is_empty(), "{RELEASED} is empty");
     Ok(found)
+}
+
+/// The first `count` nodes of a release's cluster, stopped, and one more host. Also returns the directory of its backup target.
+pub(crate) fn stored(release: &Path, count: usize) -> Result<(Cluster, Option<TempDir>)> {
+    let lab = Lab::plain(count + 1)?;
+    for host in &lab.hosts()[..count] {
+        unpack(release, host.name(), &host.path("/var/lib/waifud"))?;
+        disks::restore_times(host)?;
+    }
+    // Certificates, deleted VMs and some snapshots expire.
+    let events: Vec<Event> = serde_json::from_str(&text(release, "state/events.json")?)?;
+    let clock = ShiftedClock::after(&lab, events.last().context("no events")?.at.0.0 / 1000)?;
+    let repository = disks::mount_repository(&lab, release)?;
+    Ok((Cluster::stopped(lab, count, WITHOUT_GUESTS, &clock)?, repository))
 }
 
 fn text(release: &Path, file: &str) -> Result<String> {

@@ -1,7 +1,7 @@
 //! Finds changes between two OpenAPI documents that break a client written for the first.
 //!
 //! Such a client keeps sending the same requests and reading the same fields. So requests may accept more but not require more. Answers
-//! may have additional fields, but existing fields may have no new type, no new enum value and no new `null`.
+//! may have additional fields and new values of an enum, but existing fields may have no new type and no new `null`.
 
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +107,7 @@ impl<'a> Comparison<'a> {
             found.push(format!("{place} is {:?}, not {:?}", sent.types, known.types));
         }
         match (&sent.values, &known.values) {
+            _ if flow == Flow::Answer => {}
             (Some(sent), Some(known)) => {
                 found.extend(sent.difference(known).map(|value| format!("{place} may be {value}")));
             }
@@ -234,8 +235,8 @@ mod tests {
         assert_eq!(breaks(&format!("{body}/required"), json!(["a"])), ["post /x.a may be missing"]);
         assert!(breaks(&format!("{answer}/properties/more"), json!({"type": "string"})).is_empty());
         assert_eq!(breaks(&format!("{answer}/required"), json!([])), ["post /x 200.state may be missing"]);
-        assert_eq!(breaks("/state/enum", json!(["on", "off", "odd"])), [r#"post /x 200.state may be "odd""#]);
-        assert!(breaks("/state/enum", json!(["on"])).is_empty());
+        assert!(breaks("/state/enum", json!(["on", "off", "odd"])).is_empty());
+        assert_eq!(breaks(&format!("{body}/properties/a/enum"), json!(["on"])), ["post /x.a may be anything"]);
         assert_eq!(breaks("/state/type", json!(["string", "null"])), ["post /x 200.state may be null"]);
         assert_eq!(breaks("/paths/~1x/post", Value::Null), ["post /x is gone"]);
     }

@@ -1,15 +1,18 @@
 //! The stored state of an earlier release still works.
 
-use super::{api, disks, releases, text, unpack};
+use super::{LAST, api, disks, migration, releases, stored, text};
+use crate::support::same_state;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use std::path::Path;
-use waifud_api::event::Event;
+use std::{path::Path, time::Duration};
 use waifud_model::level;
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS},
-    lab::{Lab, ShiftedClock},
+    lab::eventually,
 };
+
+/// How long nodes that have just started may take to report their pools, and to finish a deletion.
+const REPORTED_WITHIN: Duration = Duration::from_mins(1);
 
 /// The fields of a node that depend on the machine that runs the test, and on the moment.
 const OF_THE_MACHINE: &[&str] = &[
@@ -18,8 +21,7 @@ const OF_THE_MACHINE: &[&str] = &[
 ];
 
 /// The file with the released output of `waifuctl`, the arguments that produce it, and the fields that change by themselves.
-const LISTS: [(&str, &[&str], &[&str]); 5] = [
-    ("list.json", &["list"], &["status"]),
+const LISTS: [(&str, &[&str], &[&str]); 4] = [
     ("node-list.json", &["node", "list"], OF_THE_MACHINE),
     ("template-list.json", &["template", "list"], &["nodes", "vms"]),
     ("net-peer-list.json", &["net", "peer", "list"], &[]),
@@ -46,58 +48,71 @@ const SETTINGS: [(&str, &[&str]); 6] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
     for release in releases()? {
-        let lab = Lab::plain(3)?;
-        for host in lab.hosts() {
-            unpack(&release, host.name(), &host.path("/var/lib/waifud"))?;
-            disks::restore_times(host)?;
-        }
-        // Certificates, deleted VMs and some snapshots expire.
-        let events: Vec<Event> = serde_json::from_str(&text(&release, "state/events.json")?)?;
-        let clock = ShiftedClock::after(&lab, events.last().context("no events")?.at.0.0 / 1000)?;
-        let repository = disks::mount_repository(&lab, &release)?;
-        let mut cluster = Cluster::resume(lab, WITHOUT_GUESTS, &clock).await?;
-        for list in LISTS {
-            compare_list(&cluster, &release, list)?;
-        }
-        let exported = cluster.waifuctl(3, &["export", "--all", "--with-user-data"])?;
-        ensure!(exported.status.success(), "{}", String::from_utf8_lossy(&exported.stderr));
-        // Documents name the model `host`, because a new VM without a model gets another one.
-        let [exported, released] = [String::from_utf8(exported.stdout)?, text(&release, "state/export.yaml")?];
-        let added = if released.contains("cpu_model") { "" } else { "cpu_model: host\n" };
-        let placeholder = format!("template: no-template@{}\n", "0".repeat(64));
-        // Exports before 0.5 lack the expiry.
-        let is_known = |line: &&str| !line.starts_with("expires: ") || released.contains(*line);
-        let exported: String = exported.split_inclusive('\n').filter(is_known).collect();
-        assert_eq!(exported.replace(added, ""), released.replace(&placeholder, ""));
-        api::compare(&cluster, &release)?;
-        let level = cluster.status(1).await?.feature_level;
-        if level >= level::FOURTH {
-            for (file, arguments) in SETTINGS {
-                compare_list(&cluster, &release, (file, arguments, &["next_at", "addresses"]))?;
-            }
-        }
-        if repository.is_some() {
-            for (file, arguments) in STORAGE_LISTS {
-                compare_list(&cluster, &release, (file, arguments, &[]))?;
-            }
-            disks::are_whole(&cluster).await?;
-        }
-        if level >= level::THIRD {
-            for vm in ["kept", "moved"] {
-                compare_list(
-                    &cluster,
-                    &release,
-                    (&format!("snapshot-list-{vm}.json"), &["snapshot", "list", vm], &[]),
-                )?;
-            }
-            disks::moved_vm_is_whole(&cluster).await?;
-            disks::incremental_backups_are_whole(&cluster, &release).await?;
-            if level >= level::FOURTH {
-                disks::copy_holds(&cluster, "guarded", &[41]).await?;
-            }
-            disks::replica_is_whole(&mut cluster).await?;
+        open(&release).await.with_context(|| release.display().to_string())?;
+    }
+    Ok(())
+}
+
+async fn open(release: &Path) -> Result<()> {
+    let (mut cluster, _repository) = stored(release, 3)?;
+    let status: Value = serde_json::from_str(&text(release, "state/cluster-status.json")?)?;
+    if status["feature_level"].as_u64().context("no level")? < u64::from(level::BASE) {
+        migration::recover_and_rejoin(&mut cluster).await?;
+    } else {
+        cluster.start_all().await?;
+    }
+    if release.ends_with(LAST) {
+        api::compare(&cluster, release)?;
+    }
+    is_whole(&mut cluster, release).await
+}
+
+/// Checks everything that the release has stored on three nodes, and that a fourth one gets the same state.
+pub(crate) async fn is_whole(cluster: &mut Cluster, release: &Path) -> Result<()> {
+    let has = |file: &str| release.join("state").join(file).exists();
+    has_same_vms(cluster, release)?;
+    for list in LISTS {
+        compare_list(cluster, release, list)?;
+    }
+    if has("cluster-set.json") {
+        for (file, arguments) in SETTINGS {
+            compare_list(cluster, release, (file, arguments, &["next_at", "addresses"]))?;
         }
     }
+    if has("repository.tar.zst") {
+        for (file, arguments) in STORAGE_LISTS {
+            compare_list(cluster, release, (file, arguments, &[]))?;
+        }
+        disks::are_whole(cluster).await?;
+    }
+    if has("snapshot-list-kept.json") {
+        for vm in ["kept", "moved"] {
+            compare_list(cluster, release, (&format!("snapshot-list-{vm}.json"), &["snapshot", "list", vm], &[]))?;
+        }
+        disks::moved_vm_is_whole(cluster).await?;
+        disks::incremental_backups_are_whole(cluster, release).await?;
+        if text(release, "state/export.yaml")?.contains("name: guarded") {
+            disks::copy_holds(cluster, "guarded", &[41]).await?;
+        }
+        disks::replica_is_whole(cluster).await?;
+    }
+    cluster.join_through(4, 1, WITHOUT_GUESTS)?;
+    same_state(cluster, &[1, 2, 3, 4]).await
+}
+
+/// Compares the list of VMs and their documents, as n1 has them.
+pub(crate) fn has_same_vms(cluster: &Cluster, release: &Path) -> Result<()> {
+    compare_list(cluster, release, ("list.json", &["list"], &["status"]))?;
+    let exported = cluster.waifuctl(1, &["export", "--all", "--with-user-data"])?;
+    ensure!(exported.status.success(), "{}", String::from_utf8_lossy(&exported.stderr));
+    // Documents name the model `host`, because a new VM without a model gets another one.
+    let [exported, released] = [String::from_utf8(exported.stdout)?, text(release, "state/export.yaml")?];
+    let added = if released.contains("cpu_model") { "" } else { "cpu_model: host\n" };
+    let placeholder = format!("template: no-template@{}\n", "0".repeat(64));
+    // Exports before 0.5 lack the expiry.
+    let is_known = |line: &&str| !line.starts_with("expires: ") || released.contains(*line);
+    let exported: String = exported.split_inclusive('\n').filter(is_known).collect();
+    assert_eq!(exported.replace(added, ""), released.replace(&placeholder, ""));
     Ok(())
 }
 
@@ -106,8 +121,6 @@ fn compare_list(
     release: &Path,
     (file, arguments, observed): (&str, &[&str], &[&str]),
 ) -> Result<()> {
-    let answer = cluster.waifuctl(2, &[arguments, &["-o", "json"]].concat())?;
-    let today: Value = serde_json::from_slice(&answer.stdout).with_context(|| format!("{file}: {answer:?}"))?;
     let mut released: Value = serde_json::from_str(&text(release, &format!("state/{file}"))?)?;
     if let Value::Array(objects) = &mut released {
         // The VM that was being deleted no longer exists.
@@ -117,7 +130,12 @@ fn compare_list(
             objects.iter_mut().filter_map(Value::as_object_mut).for_each(|snapshot| drop(snapshot.remove("size")));
         }
     }
-    same(&released, &today, observed).with_context(|| file.to_owned())
+    let compare = || -> Result<()> {
+        let answer = cluster.waifuctl(1, &[arguments, &["-o", "json"]].concat())?;
+        let today: Value = serde_json::from_slice(&answer.stdout).with_context(|| format!("{answer:?}"))?;
+        same(&released, &today, observed)
+    };
+    eventually(file, REPORTED_WITHIN, || compare().ok()).or_else(|_| compare()).with_context(|| file.to_owned())
 }
 
 /// Fails unless `today` has everything in `released`, except for the fields in `observed`. It may have more.

@@ -81,8 +81,7 @@ pub struct BackupTargetQuery {
 /// A schedule of backups into one target. A request without an interval, a rule and times ends it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = BackupSchedule)]
-pub struct TimedBackupSchedule {
+pub struct BackupSchedule {
     /// It is for this VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -107,7 +106,7 @@ pub struct TimedBackupSchedule {
     #[schema(value_type = Option<String>)]
     pub keep: Option<Keep>,
     /// The time of day in the cluster's zone, perhaps with days: `03:00`, `mon-fri 22:30`. With it, `every` may be left out, and
-    /// `keep` counts local days. Since feature level 4.
+    /// `keep` counts local days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub at: Option<Times>,
@@ -120,28 +119,10 @@ pub struct TimedBackupSchedule {
     pub next_at: Option<Time>,
 }
 
-impl TimedBackupSchedule {
+impl BackupSchedule {
     pub const fn terms(&self) -> Terms {
         Terms { every: self.every, keep: self.keep, at: self.at, verify_at: self.verify_at }
     }
-}
-
-/// A [`TimedBackupSchedule`] without its times, as programs for version 0.3 build it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BackupSchedule {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub vm: Option<VmName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub labels: Option<Labels>,
-    #[serde(default)]
-    pub cluster: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub target: Option<TargetName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub every: Option<Interval>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keep: Option<Keep>,
 }
 
 /// Who is notified when a backup fails or is damaged. Answers show only the scheme and the host of each URL.
@@ -156,25 +137,25 @@ pub struct NotifySettings {
     /// A mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mail: Option<MailSettings>,
-    /// The URL of a topic of ntfy. Since feature level 3.
+    /// The URL of a topic of ntfy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ntfy: Option<String>,
-    /// A URL that gets a GET every minute while the cluster has a quorum. Since feature level 3.
+    /// A URL that gets a GET every minute while the cluster has a quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<String>,
-    /// The word with which the subjects of messages begin, in place of `waifud`. Since feature level 4.
+    /// The word with which the subjects of messages begin, in place of `waifud`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
 
-/// The query of `/notify`.
+/// The query of `/notify`. It has no effect, except on nodes of 0.4.0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct NotifyQuery {
-    /// Whether the answer has `ntfy` and `heartbeat`. Clients of version 0.2 refuse these fields.
+    /// Without it, a node of 0.4.0 leaves out `ntfy` and `heartbeat`. Other nodes ignore it.
     #[serde(default)]
     pub all: bool,
-    /// Whether it has `name`. Clients of version 0.3 refuse that field.
+    /// The same for `name`.
     #[serde(default)]
     pub named: bool,
 }

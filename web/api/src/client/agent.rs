@@ -5,7 +5,6 @@
 
 use super::{
     Client, ClientError, Endpoint, Refusal,
-    calls::with_query,
     error::plain,
     request::{Body, Request},
     upload,
@@ -72,7 +71,8 @@ impl Client {
         path: &str,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + use<>, ClientError> {
         let query = FileQuery { path: Some(path.to_owned()), mode: None };
-        let request = Request { answer_timeout: Some(START_WITHIN), ..Request::get(file_path(vm, query)) };
+        let path = paths::queried(&paths::vm(paths::VM_FILE, vm), &query);
+        let request = Request { answer_timeout: Some(START_WITHIN), ..Request::get(path) };
         let (endpoint, response) = self.send(&request).await?;
         Ok(response.bytes_stream().map(move |chunk| chunk.map_err(|error| broken(&endpoint, plain(&error)))))
     }
@@ -89,7 +89,7 @@ impl Client {
         let (local, progress): (PathBuf, upload::Progress) = (local.to_owned(), Arc::new(progress));
         let request = Request {
             method: Method::PUT,
-            path: file_path(vm, file),
+            path: paths::queried(&paths::vm(paths::VM_FILE, vm), &file),
             headers: Vec::new(),
             body: Body::Opened(Box::new(move || upload::open(local.clone(), Arc::clone(&progress)).boxed())),
             repeatable: false,
@@ -97,11 +97,6 @@ impl Client {
         };
         self.send(&request).await.map(drop)
     }
-}
-
-fn file_path(vm: &VmName, FileQuery { path, mode }: FileQuery) -> String {
-    let query = [("path", path), ("mode", mode)].into_iter().filter_map(|(name, value)| Some((name, value?)));
-    with_query(&paths::vm(paths::VM_FILE, vm), &query.collect::<Vec<_>>())
 }
 
 fn broken(endpoint: &Endpoint, reason: String) -> ClientError {
@@ -133,17 +128,5 @@ impl Exec {
                 }
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_in_guests_are_escaped() {
-        let vm = "web-1".parse().unwrap();
-        let query = FileQuery { path: Some("/a b&mode=7?#ä".to_owned()), mode: Some("640".to_owned()) };
-        assert_eq!(file_path(&vm, query), "/api/v1/vms/web-1/file?path=%2Fa+b%26mode%3D7%3F%23%C3%A4&mode=640");
     }
 }

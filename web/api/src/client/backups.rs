@@ -4,22 +4,21 @@
 
 use super::{
     Answer, Client, ClientError, IdempotencyKey,
-    calls::with_query,
     error::{Refusal, plain},
     request::{Body, Request},
 };
 use crate::{
     backup::{
-        Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget, BackupTargetSet,
-        BackupsQuery, NotifySettings, RecoverySheet, RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
+        Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget,
+        BackupTargetQuery, BackupTargetSet, BackupsQuery, NotifyQuery, NotifySettings, RecoverySheet, RestoreQuery,
+        Restored, UndoRestoreQuery, VerifyQuery,
     },
     paths,
+    snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use reqwest::Method;
-use serde::Serialize;
-use serde_json::Value;
 use waifud_model::{
     digest::Sha256,
     name::{TargetName, VmName},
@@ -28,7 +27,7 @@ use waifud_model::{
 impl Client {
     /// Lists the backups, oldest first.
     pub async fn backups(&self, query: &BackupsQuery) -> Result<Answer<Vec<Backup>>, ClientError> {
-        self.get(with_fields(paths::BACKUPS, query)).await
+        self.get(paths::queried(paths::BACKUPS, query)).await
     }
 
     /// Shows how well backups cover the cluster's state and each VM.
@@ -39,21 +38,21 @@ impl Client {
     /// Backs up a VM, or without one the cluster's state.
     pub async fn create_backup(&self, vm: Option<&VmName>, query: &BackupQuery) -> Result<Answer<Backup>, ClientError> {
         let path = vm.map_or_else(|| paths::CLUSTER_BACKUPS.to_owned(), |vm| paths::vm(paths::VM_BACKUPS, vm));
-        self.post_job(with_fields(&path, query)).await
+        self.post_job(paths::queried(&path, query)).await
     }
 
     pub async fn verify_backup(&self, id: Sha256, query: &VerifyQuery) -> Result<Answer<Backup>, ClientError> {
-        self.post_job(with_fields(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
+        self.post_job(paths::queried(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
     }
 
     /// Restores a backup as a new VM.
     pub async fn restore_backup(&self, id: Sha256, query: &RestoreQuery) -> Result<Answer<Restored>, ClientError> {
-        self.post_job(with_fields(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
+        self.post_job(paths::queried(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
     }
 
     /// Brings back the VM that a restored one has replaced.
     pub async fn undo_restore(&self, vm: &VmName, query: UndoRestoreQuery) -> Result<Answer<Restored>, ClientError> {
-        self.post_job(with_fields(&paths::vm(paths::VM_UNDO_RESTORE, vm), &query)).await
+        self.post_job(paths::queried(&paths::vm(paths::VM_UNDO_RESTORE, vm), &query)).await
     }
 
     pub async fn delete_backup(&self, id: Sha256) -> Result<Answer<()>, ClientError> {
@@ -65,7 +64,7 @@ impl Client {
         id: Sha256,
         query: &BackupFileQuery,
     ) -> Result<Answer<Vec<BackupEntry>>, ClientError> {
-        self.without_timeout(Request::get(with_fields(&paths::backup(paths::BACKUP_DIRECTORY, id), query))).await
+        self.without_timeout(Request::get(paths::queried(&paths::backup(paths::BACKUP_DIRECTORY, id), query))).await
     }
 
     /// Reads a file in a backup, as a stream of its bytes.
@@ -75,7 +74,7 @@ impl Client {
         query: &BackupFileQuery,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + use<>, ClientError> {
         let (endpoint, response) =
-            self.send(&Request::get(with_fields(&paths::backup(paths::BACKUP_FILE, id), query))).await?;
+            self.send(&Request::get(paths::queried(&paths::backup(paths::BACKUP_FILE, id), query))).await?;
         let broken =
             move |error| ClientError::Unanswered(vec![Refusal { endpoint: endpoint.clone(), reason: plain(&error) }]);
         Ok(response.bytes_stream().map(move |chunk| chunk.map_err(&broken)))
@@ -102,16 +101,13 @@ impl Client {
         set: &BackupTargetSet,
         read_only: Option<bool>,
     ) -> Result<Answer<BackupTarget>, ClientError> {
-        let path = paths::backup(paths::BACKUP_TARGET, name) + "?existing=true";
-        let path = read_only.into_iter().fold(path, |path, read_only| format!("{path}&read_only={read_only}"));
+        let query = BackupTargetQuery { existing: true, read_only };
+        let path = paths::queried(&paths::backup(paths::BACKUP_TARGET, name), &query);
         self.without_timeout(self.write(Method::PUT, path, self.json(set)?, &IdempotencyKey::random())).await
     }
 
     /// Lets the smaller retention rules of a schedule's VMs take effect now.
-    pub async fn expire_backups_now(
-        &self,
-        of: &BackupSchedule,
-    ) -> Result<Answer<crate::snapshot::Expiring>, ClientError> {
+    pub async fn expire_backups_now(&self, of: &BackupSchedule) -> Result<Answer<Expiring>, ClientError> {
         self.post(paths::BACKUP_SCHEDULES_NOW.to_owned(), self.json(of)?, &IdempotencyKey::random()).await
     }
 
@@ -140,7 +136,7 @@ impl Client {
     }
 
     pub async fn backup_schedules(&self) -> Result<Answer<Vec<BackupSchedule>>, ClientError> {
-        self.get(paths::BACKUP_SCHEDULES).await
+        self.get(paths::queried(paths::BACKUP_SCHEDULES, &SchedulesQuery { times: true })).await
     }
 
     /// Sets or ends a schedule.
@@ -148,13 +144,21 @@ impl Client {
         self.put_json(paths::BACKUP_SCHEDULES.to_owned(), schedule).await
     }
 
+    /// Puts a schedule in the place of the present one, even if it protects less.
+    pub async fn replace_backup_schedule(
+        &self,
+        schedule: &BackupSchedule,
+    ) -> Result<Answer<BackupSchedule>, ClientError> {
+        self.put_json(paths::queried(paths::BACKUP_SCHEDULES, &ScheduleQuery { replace: true }), schedule).await
+    }
+
     pub async fn notify(&self) -> Result<Answer<NotifySettings>, ClientError> {
-        self.get(format!("{}?all=true&named=true", paths::NOTIFY)).await
+        self.get(paths::queried(paths::NOTIFY, &NotifyQuery { all: true, named: true })).await
     }
 
     /// Changes who is notified.
     pub async fn set_notify(&self, settings: &NotifySettings) -> Result<Answer<NotifySettings>, ClientError> {
-        self.put_json(format!("{}?all=true&named=true", paths::NOTIFY), settings).await
+        self.put_json(paths::queried(paths::NOTIFY, &NotifyQuery { all: true, named: true }), settings).await
     }
 
     pub async fn test_notify(&self) -> Result<Answer<()>, ClientError> {
@@ -165,12 +169,4 @@ impl Client {
         let request = self.write(method, path, Body::Empty, &IdempotencyKey::random());
         self.acknowledged(Request { answer_timeout: None, ..request }).await
     }
-}
-
-/// A path with the fields of `query`, which are texts, numbers and truth values.
-pub(super) fn with_fields(path: &str, query: &impl Serialize) -> String {
-    let Ok(Value::Object(fields)) = serde_json::to_value(query) else { return path.to_owned() };
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let given = fields.iter().filter(|(_, value)| !value.is_null());
-    with_query(path, &given.map(|(name, value)| (name.as_str(), text(value))).collect::<Vec<_>>())
 }

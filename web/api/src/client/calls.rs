@@ -6,16 +6,15 @@ use super::{
     request::{Body, Request},
 };
 use crate::{
-    cluster::{ClusterStatus, ClusterUpgrade, HttpsCas, NodeFind, NodeFound},
+    cluster::{ClusterStatus, ClusterUpgrade, HttpsCas, NodeFind, NodeFound, UpgradeQuery},
     filter::Filter,
     headers,
-    node::{Node, NodeUpdate},
+    node::{Node, NodeRemoveQuery, NodeUpdate},
+    page::PageQuery,
     paths,
-    template::{Template, TemplateAdd, TemplateSelector, TemplateVersion, VersionDownload, VersionUpdate},
-    token::{
-        ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated, LimitedTokenCreate,
-    },
-    vm::{PlacementPreview, StatedDefaults, Vm, VmCreate, VmCreated},
+    template::{Template, TemplateQuery, TemplateSelector, TemplateVersion, VersionDownload, VersionUpdate},
+    token::{ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated},
+    vm::{PlacementPreview, StatedDefaults, Vm, VmCreate, VmCreateQuery, VmCreated},
 };
 use reqwest::Method;
 use serde::{Serialize, de::DeserializeOwned};
@@ -56,27 +55,13 @@ impl fmt::Display for IdempotencyKey {
     }
 }
 
-/// Adds a query to a path. An empty query adds nothing.
-pub(super) fn with_query(path: &str, query: &[(&str, String)]) -> String {
-    if query.is_empty() {
-        return path.to_owned();
-    }
-    // `Url` escapes the query. Its base is only a placeholder.
-    let escaped = reqwest::Url::parse_with_params("http://localhost", query);
-    let query = escaped.ok().and_then(|url| url.query().map(str::to_owned)).unwrap_or_default();
-    format!("{path}?{query}")
-}
-
 fn template_path(template: &TemplateSelector, dry_run: bool) -> String {
-    let mut query: Vec<_> = template.version.iter().map(|version| ("version", version.to_string())).collect();
-    query.extend(dry_run.then(|| ("dry_run", true.to_string())));
-    with_query(&paths::template(paths::TEMPLATE, &template.name), &query)
+    let query = TemplateQuery { version: template.version.clone(), dry_run };
+    paths::queried(&paths::template(paths::TEMPLATE, &template.name), &query)
 }
 
 fn node_path(name: &NodeName, force: bool, dry_run: bool) -> String {
-    let asked = [("force", force), ("dry_run", dry_run)].into_iter().filter(|(_, asked)| *asked);
-    let query: Vec<_> = asked.map(|(key, asked)| (key, asked.to_string())).collect();
-    with_query(&paths::node(paths::NODE, name), &query)
+    paths::queried(&paths::node(paths::NODE, name), &NodeRemoveQuery { force, dry_run })
 }
 
 struct Stating<'a> {
@@ -161,8 +146,9 @@ impl Client {
 
     /// Lists the VMs that match, by name.
     pub async fn vms(&self, filter: &Filter) -> Result<Answer<Vec<Vm>>, ClientError> {
-        let query = if filter.is_empty() { vec![] } else { vec![("filter", filter.to_string())] };
-        self.get(with_query(paths::VMS, &query)).await.inspect(|answer: &Answer<Vec<Vm>>| self.note_vms(&answer.value))
+        let answer = self.vms_page(filter, &PageQuery::ALL).await?.map(|page| page.items);
+        self.note_vms(&answer.value);
+        Ok(answer)
     }
 
     pub async fn vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
@@ -177,17 +163,7 @@ impl Client {
         self.post(paths::VMS.to_owned(), self.json(vm)?, key).await
     }
 
-    /// The same with the machine type `newest`, which [`VmCreate`] cannot tell from none.
-    pub async fn create_vm_with_newest_machine(
-        &self,
-        vm: &VmCreate,
-        key: &IdempotencyKey,
-    ) -> Result<Answer<VmCreated>, ClientError> {
-        self.create_vm_stating(vm, StatedDefaults { machine: Some(Default::default()), ..Default::default() }, key)
-            .await
-    }
-
-    /// The same with any such values.
+    /// The same with defaults that [`VmCreate`] cannot tell from missing values, such as the machine type `newest`.
     pub async fn create_vm_stating(
         &self,
         vm: &VmCreate,
@@ -208,7 +184,7 @@ impl Client {
         vm: &VmCreate,
         stated: StatedDefaults,
     ) -> Result<Answer<PlacementPreview>, ClientError> {
-        let path = with_query(paths::VMS, &[("dry_run", true.to_string())]);
+        let path = paths::queried(paths::VMS, &VmCreateQuery { dry_run: true });
         self.post(path, self.json(&Stating { vm, stated })?, &IdempotencyKey::random()).await
     }
 
@@ -230,16 +206,6 @@ impl Client {
 
     /// Lets a node download a template version. The answer arrives when the image is stored and verified, however long
     /// that takes.
-    pub async fn download_template(
-        &self,
-        name: &TemplateName,
-        add: &TemplateAdd,
-    ) -> Result<Answer<TemplateVersion>, ClientError> {
-        let download = VersionDownload { url: add.url.clone(), sha256: Some(add.sha256), ..VersionDownload::default() };
-        self.download_version(name, &download).await
-    }
-
-    /// Like [`Self::download_template`], with other checksums and a description of the system in the image.
     pub async fn download_version(
         &self,
         name: &TemplateName,
@@ -314,7 +280,7 @@ impl Client {
 
     /// Lets the cluster use the features of the newest version of waifud, or reports which nodes are too old.
     pub async fn upgrade_cluster(&self, dry_run: bool) -> Result<Answer<ClusterUpgrade>, ClientError> {
-        let path = format!("{}?dry_run={dry_run}", paths::CLUSTER_UPGRADE);
+        let path = paths::queried(paths::CLUSTER_UPGRADE, &UpgradeQuery { dry_run });
         self.post(path, Body::Empty, &IdempotencyKey::random()).await
     }
 
@@ -350,14 +316,6 @@ impl Client {
         self.post(paths::TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
     }
 
-    /// Creates an API token that can have bridges and a quota.
-    pub async fn create_limited_token(
-        &self,
-        token: &LimitedTokenCreate,
-    ) -> Result<Answer<ApiTokenCreated>, ClientError> {
-        self.post(paths::TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
-    }
-
     pub async fn api_tokens(&self) -> Result<Answer<Vec<ApiToken>>, ClientError> {
         self.get(paths::TOKENS).await
     }
@@ -370,13 +328,6 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn queries_are_escaped() {
-        let filter = "node=n1 label.team=\"a & b\"".to_owned();
-        assert_eq!(with_query("/x", &[("filter", filter)]), "/x?filter=node%3Dn1+label.team%3D%22a+%26+b%22");
-        assert_eq!(with_query("/x", &[]), "/x");
-    }
 
     #[test]
     fn invalid_idempotency_keys_are_rejected() {

@@ -3,7 +3,7 @@
 //! Documents are replaced as a whole. Reading them returns their generation, and writing requires the generation that
 //! was edited. So a change that someone else has made in the meantime is never overwritten: the write is refused.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query};
+use super::{Answer, Client, ClientError, IdempotencyKey};
 use crate::{
     cloud_init::{CloudDefaults, CloudInit, CloudInitQuery, CloudInitSaved},
     headers, paths,
@@ -31,7 +31,7 @@ impl Client {
         expect: Generation,
         key: &IdempotencyKey,
     ) -> Result<Answer<CloudInitSaved>, ClientError> {
-        let path = queried(&paths::vm(paths::VM_CLOUD_INIT, name), query);
+        let path = paths::queried(&paths::vm(paths::VM_CLOUD_INIT, name), &query);
         self.replace(path, documents, expect, key).await
     }
 
@@ -71,11 +71,4 @@ impl Client {
         let request = request.header(headers::IF_MATCH, format!("\"{}\"", expect.0));
         self.answered(request).await
     }
-}
-
-/// Only sends parameters that are set, so that an older server still accepts the request.
-fn queried(path: &str, query: CloudInitQuery) -> String {
-    let output = [("rerun", query.rerun), ("dry_run", query.dry_run)];
-    let pairs: Vec<_> = output.into_iter().filter(|(_, on)| *on).map(|(name, on)| (name, on.to_string())).collect();
-    with_query(path, &pairs)
 }

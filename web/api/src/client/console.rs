@@ -3,7 +3,7 @@
 //! A connection goes through any endpoint that can reach the VM's owner. A broken connection is not reopened here, so
 //! that the user can be informed first.
 
-use super::{Client, ClientError, Endpoint, Refusal, answer, calls::with_query, error::plain};
+use super::{Client, ClientError, Endpoint, Refusal, answer, error::plain};
 use crate::{
     console::{ConsoleQuery, FromConsole, LOG_OFFSET, LogsQuery, ToConsole, VNC_PROTOCOL},
     headers, paths,
@@ -78,13 +78,7 @@ impl Client {
         vm: &VmName,
         query: ConsoleQuery,
     ) -> Result<(Endpoint, ConsoleReader, ConsoleWriter), ClientError> {
-        let replay = serde_json::to_value(query.replay).ok().and_then(|word| word.as_str().map(str::to_owned));
-        let query = [
-            ("take", query.take.to_string()),
-            ("read_only", query.read_only.to_string()),
-            ("replay", replay.unwrap_or_default()),
-        ];
-        let path = with_query(&paths::vm(paths::VM_CONSOLE, vm), &query);
+        let path = paths::queried(&paths::vm(paths::VM_CONSOLE, vm), &query);
         let (endpoint, socket) = self.socket(&path, None).await?;
         let (sink, stream) = socket.split();
         Ok((endpoint, ConsoleReader(stream), ConsoleWriter(sink)))
@@ -99,10 +93,7 @@ impl Client {
 
     /// Reads a part of a VM's log.
     pub async fn logs(&self, vm: &VmName, query: LogsQuery) -> Result<Logs, ClientError> {
-        let mut words = vec![("follow", query.follow.to_string()), ("previous", query.previous.to_string())];
-        words.extend(query.tail.map(|tail| ("tail", tail.to_string())));
-        words.extend(query.from.map(|from| ("from", from.to_string())));
-        let path = with_query(&paths::vm(paths::VM_LOGS, vm), &words);
+        let path = paths::queried(&paths::vm(paths::VM_LOGS, vm), &query);
         let (endpoint, response) = self.ask_owner(&path, |request| request).await?;
         let offset = response.headers().get(LOG_OFFSET).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok());
         let offset = offset.ok_or_else(|| ClientError::Protocol {

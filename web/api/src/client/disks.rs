@@ -2,14 +2,13 @@
 
 use super::{
     Answer, Backup, Client, ClientError, IdempotencyKey,
-    backups::with_fields,
-    calls::with_query,
     request::{Body, Request},
 };
 use crate::{
-    disk::{AttachQuery, DiskCopyQuery, ExportQuery, HostDisks, Unrecorded},
+    disk::{AttachQuery, DiskCopyQuery, ExportQuery, HostDisks, UndeleteQuery, Unrecorded},
     paths,
     vm::Vm,
+    vm_change::DeleteQuery,
 };
 use reqwest::Method;
 use waifud_model::name::{NodeName, VmName};
@@ -22,14 +21,12 @@ impl Client {
 
     /// Deletes a disk that no VM uses.
     pub async fn delete_disk(&self, node: &NodeName, file: &str) -> Result<Answer<()>, ClientError> {
-        self.remove(escaped(paths::DISK, node, file)).await
+        self.remove(paths::on_node(paths::DISK, node, file)).await
     }
 
     /// Attaches a disk that no VM uses to a VM on the same node.
     pub async fn attach_disk(&self, node: &NodeName, file: &str, to: &AttachQuery) -> Result<Answer<Vm>, ClientError> {
-        let query = [("vm", to.vm.to_string()), ("disk", to.disk.to_string())];
-        let path = with_query(&escaped(paths::DISK_ATTACH, node, file), &query);
-        self.post_job(path).await
+        self.post_job(paths::queried(&paths::on_node(paths::DISK_ATTACH, node, file), to)).await
     }
 
     /// Downloads a disk of a VM as one file. The answer waits for a backup of that VM.
@@ -44,11 +41,11 @@ impl Client {
         file: &str,
         query: &ExportQuery,
     ) -> Result<Answer<Backup>, ClientError> {
-        self.export(&escaped(paths::DISK_EXPORT, node, file), query).await
+        self.export(&paths::on_node(paths::DISK_EXPORT, node, file), query).await
     }
 
     async fn export(&self, path: &str, query: &ExportQuery) -> Result<Answer<Backup>, ClientError> {
-        self.download(Request { answer_timeout: None, ..Request::get(with_fields(path, query)) }).await
+        self.download(Request { answer_timeout: None, ..Request::get(paths::queried(path, query)) }).await
     }
 
     /// Creates a stopped VM whose root disk is a copy of a disk that no VM uses.
@@ -58,7 +55,7 @@ impl Client {
         file: &str,
         query: &DiskCopyQuery,
     ) -> Result<Answer<Vm>, ClientError> {
-        self.post_job(with_fields(&escaped(paths::DISK_COPY, node, file), query)).await
+        self.post_job(paths::queried(&paths::on_node(paths::DISK_COPY, node, file), query)).await
     }
 
     /// Lists what nodes have of VMs that the cluster's state lacks.
@@ -76,28 +73,16 @@ impl Client {
         self.post(paths::vm(paths::VM_UNDELETE, name), Body::Empty, &IdempotencyKey::random()).await
     }
 
-    /// The same under another name. Nodes before version 0.3 ignore that name.
+    /// The same under another name.
     pub async fn undelete_vm_as(&self, name: &VmName, to: &VmName) -> Result<Answer<Vm>, ClientError> {
-        let path = with_query(&paths::vm(paths::VM_UNDELETE, name), &[("as", to.to_string())]);
+        let path = paths::queried(&paths::vm(paths::VM_UNDELETE, name), &UndeleteQuery { to: Some(to.clone()) });
         self.post(path, Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Deletes a VM and its disks immediately, which cannot be undone.
     pub async fn delete_vm_now(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        let path = format!("{}?now=true", paths::vm(paths::VM, name));
+        let path = paths::queried(&paths::vm(paths::VM, name), &DeleteQuery { now: true, ..DeleteQuery::default() });
         let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());
         self.answered(request).await
     }
-}
-
-/// Escapes `file`, so that it always stays a single segment of the path.
-pub(super) fn escaped(path: &str, node: &NodeName, file: &str) -> String {
-    let bytes = file.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' => char::from(byte).to_string(),
-        // A segment that is only `.` or `..` would change the path.
-        b'.' if file.len() > 2 => ".".to_owned(),
-        _ => format!("%{byte:02X}"),
-    });
-    let file: String = bytes.collect();
-    path.replace("{node}", node.as_str()).replace("{file}", &file)
 }

@@ -15,7 +15,7 @@ impl Client {
 
     /// Acknowledges the present warnings of a node's check, or with `false` lets them count again.
     pub async fn acknowledge(&self, node: &NodeName, check: &str, is_known: bool) -> Result<Answer<()>, ClientError> {
-        let path = paths::node(paths::NODE_ACKNOWLEDGED, node).replace("{check}", &check.replace(' ', "%20"));
+        let path = paths::on_node(paths::NODE_ACKNOWLEDGED, node, check);
         let method = if is_known { Method::PUT } else { Method::DELETE };
         self.acknowledged(self.write(method, path, Body::Empty, &IdempotencyKey::random())).await
     }

@@ -1,10 +1,11 @@
 //! The calls that take over libvirt domains and give them back, and those for disks that leave their VM.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, disks::escaped, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
-    domain::{Domain, ImportQuery, Release},
+    domain::{Domain, DomainsQuery, ImportQuery, Release},
     paths,
     vm::Vm,
+    vm_change::{DeleteQuery, DryRunQuery},
 };
 use reqwest::Method;
 use waifud_model::name::{DiskName, NodeName, VmName};
@@ -12,25 +13,23 @@ use waifud_model::name::{DiskName, NodeName, VmName};
 impl Client {
     /// Lists the libvirt domains of a node that are no VMs. Without a node, it is the one that answers.
     pub async fn domains(&self, node: Option<&NodeName>) -> Result<Answer<Vec<Domain>>, ClientError> {
-        self.get(with_query(paths::DOMAINS, &Vec::from_iter(node.map(|node| ("node", node.to_string()))))).await
+        self.get(paths::queried(paths::DOMAINS, &DomainsQuery { node: node.cloned() })).await
     }
 
     /// Creates a VM that takes over a domain.
     pub async fn import_domain(&self, domain: &Domain, import: &ImportQuery) -> Result<Answer<Vm>, ClientError> {
-        let mut query = vec![("dry_run", import.dry_run.to_string())];
-        query.extend(import.name.as_ref().map(|name| ("name", name.to_string())));
-        let path = escaped(&paths::DOMAIN_IMPORT.replace("{uuid}", "{file}"), &domain.node, &domain.uuid);
-        self.post_job(with_query(&path, &query)).await
+        let path = paths::on_node(paths::DOMAIN_IMPORT, &domain.node, &domain.uuid);
+        self.post_job(paths::queried(&path, import)).await
     }
 
     /// Gives a VM back to plain libvirt.
     pub async fn release_vm(&self, name: &VmName, dry_run: bool) -> Result<Answer<Release>, ClientError> {
-        self.post_job(with_query(&paths::vm(paths::VM_RELEASE, name), &[("dry_run", dry_run.to_string())])).await
+        self.post_job(paths::queried(&paths::vm(paths::VM_RELEASE, name), &DryRunQuery { dry_run })).await
     }
 
     /// Deletes a VM with the files of its disks outside the pools, which cannot be undone.
     pub async fn delete_vm_with_disks(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        let path = format!("{}?disks=true", paths::vm(paths::VM, name));
+        let path = paths::queried(&paths::vm(paths::VM, name), &DeleteQuery { disks: true, ..DeleteQuery::default() });
         self.without_timeout(self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random())).await
     }
 

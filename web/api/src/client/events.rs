@@ -1,10 +1,7 @@
 //! The live stream of events. If the connection breaks, the stream resumes after the last event, on any endpoint.
 
 use super::{
-    Client, ClientError,
-    calls::with_query,
-    history::pairs,
-    newer,
+    Client, ClientError, newer,
     request::Request,
     sse::{Frame, Parser},
 };
@@ -102,7 +99,7 @@ impl EventStream {
         let resumed = !self.last_id.is_empty();
         let since = self.query.since.filter(|_| !resumed);
         let query = EventsQuery { since, ..self.query.clone() };
-        let mut request = Request::get(with_query(paths::EVENTS, &pairs(query).0));
+        let mut request = Request::get(paths::queried(paths::EVENTS, &query));
         if resumed {
             request = request.header(headers::LAST_EVENT_ID, &self.last_id);
         }

@@ -14,7 +14,7 @@ pub(super) struct KnownVms(Mutex<BTreeMap<VmName, VmId>>);
 
 impl Client {
     /// Makes each name stand for the first VM that [`Self::vm`] or [`Self::vms`] returns under it. Other requests with that
-    /// name are then refused if it belongs to another VM. Nodes before version 0.3 do not check this.
+    /// name are then refused if it belongs to another VM.
     #[must_use]
     pub fn resolving_names_once(self) -> Self {
         Self { known_vms: Some(Arc::default()), ..self }

@@ -1,13 +1,14 @@
 //! The calls for the network: subnets, the mesh, forwards, the firewall, and the peers (outside machines that may reach the guests).
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query};
+use super::{Answer, Client, ClientError, IdempotencyKey};
 use crate::{
     firewall::{
         NetCheck, NetCheckQuery, NetRule, NetRulesChange, NetRulesChanged, NetStorage, StorageExceptionChange, VmAccess,
     },
-    forward::{Forward, ForwardCreate, ForwardCreateQuery},
+    forward::{Forward, ForwardCreate, ForwardCreateQuery, ForwardsQuery},
     net::{Net, NetPeer, NetPeerCreate},
     paths,
+    vm_change::DryRunQuery,
 };
 use waifud_model::{
     ids::ForwardId,
@@ -21,17 +22,16 @@ impl Client {
 
     /// Lists the forwards by address and port: all, or those that name a VM or its labels.
     pub async fn forwards(&self, vm: Option<&VmName>) -> Result<Answer<Vec<Forward>>, ClientError> {
-        self.get(with_query(paths::NET_FORWARDS, &Vec::from_iter(vm.map(|vm| ("vm", vm.to_string()))))).await
+        self.get(paths::queried(paths::NET_FORWARDS, &ForwardsQuery { vm: vm.cloned() })).await
     }
 
     pub async fn add_forward(
         &self,
         forward: &ForwardCreate,
-        ForwardCreateQuery { replace, dry_run }: ForwardCreateQuery,
+        query: ForwardCreateQuery,
         key: &IdempotencyKey,
     ) -> Result<Answer<Forward>, ClientError> {
-        let query = [("replace", replace.to_string()), ("dry_run", dry_run.to_string())];
-        self.post(with_query(paths::NET_FORWARDS, &query), self.json(forward)?, key).await
+        self.post(paths::queried(paths::NET_FORWARDS, &query), self.json(forward)?, key).await
     }
 
     pub async fn delete_forward(&self, id: ForwardId) -> Result<Answer<()>, ClientError> {
@@ -49,14 +49,11 @@ impl Client {
         dry_run: bool,
         key: &IdempotencyKey,
     ) -> Result<Answer<NetRulesChanged>, ClientError> {
-        self.post(with_query(paths::NET_RULES, &[("dry_run", dry_run.to_string())]), self.json(change)?, key).await
+        self.post(paths::queried(paths::NET_RULES, &DryRunQuery { dry_run }), self.json(change)?, key).await
     }
 
-    pub async fn net_check(
-        &self,
-        NetCheckQuery { from, to, port }: NetCheckQuery,
-    ) -> Result<Answer<NetCheck>, ClientError> {
-        self.get(with_query(paths::NET_CHECK, &[("from", from), ("to", to), ("port", port.to_string())])).await
+    pub async fn net_check(&self, query: NetCheckQuery) -> Result<Answer<NetCheck>, ClientError> {
+        self.get(paths::queried(paths::NET_CHECK, &query)).await
     }
 
     /// Lists the servers whose NFS or Ceph ports are closed to VMs, with the exceptions.

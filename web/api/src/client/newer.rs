@@ -1,11 +1,13 @@
 //! Reads answers of a newer server. An unknown enum value, such as a new VM state, is replaced by a known one, and the
 //! user gets a warning. So a list stays usable even if the client does not understand one of its values.
 //!
+//! An unknown field is dropped. Some answers contain the type of a request, which refuses such fields for the server's sake.
+//!
 //! The result is the parsed value, with a warning for each replaced value.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use serde_path_to_error::Segment;
+use serde_path_to_error::{Path, Segment};
 
 /// With more unknown values than this, the answer is treated as invalid.
 const WORDS_MAX: usize = 16;
@@ -27,12 +29,30 @@ pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<(T, Vec<String>),
             Ok(read) => return Ok((read, warnings)),
             Err(error) => error,
         };
-        let Some((word, known)) = unknown(&error.inner().to_string()) else { break };
+        let message = error.inner().to_string();
+        if message.starts_with("unknown field ") && remove(&mut value, error.path()).is_some() {
+            continue;
+        }
+        let Some((word, known)) = unknown(&message) else { break };
         let Some(key) = key(&value, error.path().iter(), &word) else { break };
         replace(&mut value, &key, &key, &word, &known);
         warnings.push(format!("this client is older than the cluster: it takes {key} {word:?} for {known:?}"));
     }
     Err(strict)
+}
+
+/// Removes the field at the end of a path.
+fn remove(mut value: &mut Value, path: &Path) -> Option<Value> {
+    let mut segments = path.iter();
+    let Segment::Map { key: field } = segments.next_back()? else { return None };
+    for segment in segments {
+        value = match segment {
+            Segment::Seq { index } => value.get_mut(*index)?,
+            Segment::Map { key } => value.get_mut(key.as_str())?,
+            Segment::Enum { .. } | Segment::Unknown => return None,
+        };
+    }
+    value.as_object_mut()?.remove(field.as_str())
 }
 
 /// Extracts the unknown value and chooses its replacement from serde's message: "unknown variant `x`, expected one of
@@ -79,7 +99,7 @@ fn replace(value: &mut Value, at: &str, key: &str, word: &str, known: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{event::Subject, node::NodeRole};
+    use crate::{backup::NotifySettings, event::Subject, node::NodeRole};
     use serde::Deserialize;
     use waifud_model::{observed::VmState, vm::RestartPolicy};
 
@@ -115,6 +135,16 @@ mod tests {
         let (subject, warnings) = read::<Subject>(br#"{ "kind": "backup", "name": "nightly" }"#).unwrap();
         assert_eq!(subject, Subject::Cluster);
         assert_eq!(warnings.len(), 1);
+    }
+
+    #[test]
+    fn only_requests_refuse_unknown_fields() {
+        let one = r#"{ "pager": 1, "name": "lab", "mail": { "server": "s", "from": "f", "to": "t", "cc": "c" } }"#;
+        assert!(serde_json::from_str::<NotifySettings>(one).is_err());
+        let json = format!("[{}]", [one; WORDS_MAX + 1].join(","));
+        let (all, warnings) = read::<Vec<NotifySettings>>(json.as_bytes()).unwrap();
+        assert_eq!((all.len(), warnings.len()), (WORDS_MAX + 1, 0));
+        assert!(all.iter().all(|settings| settings.name.is_some() && settings.mail.is_some()));
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! The calls that read a list page by page, for clients that cannot hold or show all of it.
 
-use super::{Answer, Client, ClientError, answer, calls::with_query, history::Pairs, request::Request};
+use super::{Answer, Client, ClientError, answer, request::Request};
 use crate::{
     filter::Filter,
     headers,
     page::{Listed, Page, PageQuery},
-    vm::Vm,
+    paths,
+    vm::{Vm, VmListQuery},
 };
+use serde::Serialize;
 use waifud_model::name::VmName;
 
 impl Client {
@@ -15,24 +17,19 @@ impl Client {
     /// As every call: see [`ClientError`]; and [`ClientError::Protocol`] if the start of the next page could not be
     /// parsed.
     pub async fn page<T: Listed>(&self, query: &PageQuery<T::Cursor>) -> Result<Answer<Page<T>>, ClientError> {
-        self.part(Pairs::default(), query).await
+        self.part(query).await
     }
 
     /// Gets a page of the VMs that match.
     pub async fn vms_page(&self, filter: &Filter, query: &PageQuery<VmName>) -> Result<Answer<Page<Vm>>, ClientError> {
-        let filter = Some(filter).filter(|filter| !filter.is_empty());
-        self.part(Pairs::default().with("filter", filter), query).await
+        let filter = (!filter.is_empty()).then(|| filter.to_string());
+        self.part(&VmListQuery { filter, limit: query.limit, after: query.after.clone() }).await
     }
 
-    async fn part<T: Listed>(
-        &self,
-        pairs: Pairs,
-        query: &PageQuery<T::Cursor>,
-    ) -> Result<Answer<Page<T>>, ClientError> {
-        let pairs = pairs.with("limit", query.limit).with("after", query.after.as_ref());
+    async fn part<T: Listed>(&self, query: &impl Serialize) -> Result<Answer<Page<T>>, ClientError> {
         let request = Request {
             answer_timeout: Some(self.inner.config.answer_timeout),
-            ..Request::get(with_query(T::PATH, &pairs.0))
+            ..Request::get(paths::queried(T::PATH, query))
         };
         let (endpoint, response) = self.send(&request).await?;
         let next = match response.headers().get(headers::NEXT) {

@@ -1,6 +1,6 @@
 //! The calls that reboot hosts and shut them down.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     paths,
     power::{HostPower, Reboot, RebootQuery, Shutdown, ShutdownQuery},
@@ -16,11 +16,7 @@ impl Client {
 
     /// Begins to reboot hosts in turn, or only plans that.
     pub async fn reboot_cluster(&self, wanted: &RebootQuery) -> Result<Answer<Reboot>, ClientError> {
-        let RebootQuery { if_needed, restart, stop, dry_run, .. } = *wanted;
-        let flags = [("if_needed", if_needed), ("restart", restart), ("stop", stop), ("dry_run", dry_run)];
-        let mut query = Vec::from(flags.map(|(name, value)| (name, value.to_string())));
-        query.push(("nodes", wanted.nodes.clone()));
-        self.post(with_query(paths::CLUSTER_REBOOT, &query), Body::Empty, &IdempotencyKey::random()).await
+        self.post(paths::queried(paths::CLUSTER_REBOOT, wanted), Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// The last reboot.
@@ -36,9 +32,7 @@ impl Client {
 
     /// Has all nodes that answer stop their guests and power off, or only plans that.
     pub async fn shut_down_cluster(&self, wanted: &ShutdownQuery) -> Result<Answer<Shutdown>, ClientError> {
-        let mut query = vec![("dry_run", wanted.dry_run.to_string())];
-        query.extend(wanted.within.map(|seconds| ("within", seconds.to_string())));
-        self.post_job(with_query(paths::CLUSTER_SHUTDOWN, &query)).await
+        self.post_job(paths::queried(paths::CLUSTER_SHUTDOWN, wanted)).await
     }
 
     /// Lets the hosts that are still on start their guests again.

@@ -1,6 +1,6 @@
 //! The calls for replicas, and for the failover to them.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     paths,
     replica::{FailoverPlan, FailoverQuery, ReplicateQuery},
@@ -12,10 +12,7 @@ use waifud_model::name::VmName;
 impl Client {
     /// Gives a VM a replica, or changes it.
     pub async fn replicate_vm(&self, name: &VmName, wanted: &ReplicateQuery) -> Result<Answer<Vm>, ClientError> {
-        let mut query = vec![("compare", wanted.compare.to_string()), ("dry_run", wanted.dry_run.to_string())];
-        query.extend(wanted.to.as_ref().map(|node| ("to", node.to_string())));
-        query.extend(wanted.every.map(|every| ("every", every.to_string())));
-        let path = with_query(&paths::vm(paths::VM_REPLICA, name), &query);
+        let path = paths::queried(&paths::vm(paths::VM_REPLICA, name), wanted);
         self.answered(self.write(Method::PUT, path, Body::Empty, &IdempotencyKey::random())).await
     }
 
@@ -27,8 +24,6 @@ impl Client {
 
     /// Starts a VM from its replica or from Ceph, or only plans that.
     pub async fn fail_over(&self, name: &VmName, wanted: FailoverQuery) -> Result<Answer<FailoverPlan>, ClientError> {
-        let mut query = vec![("force", wanted.force.to_string()), ("dry_run", wanted.dry_run.to_string())];
-        query.extend(wanted.to.map(|to| ("to", to.to_string())));
-        self.post_job(with_query(&paths::vm(paths::VM_FAILOVER, name), &query)).await
+        self.post_job(paths::queried(&paths::vm(paths::VM_FAILOVER, name), &wanted)).await
     }
 }

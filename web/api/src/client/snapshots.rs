@@ -1,11 +1,15 @@
 //! The calls for snapshots, their schedules, and copies.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     paths,
-    snapshot::{CopyQuery, FromVmQuery, Schedule, Snapshot, VmDisks},
+    snapshot::{
+        CopyQuery, Expiring, FromVmQuery, NoteQuery, Schedule, ScheduleQuery, SchedulesQuery, Snapshot, SnapshotQuery,
+        VmDisks,
+    },
     template::TemplateVersion,
     vm::Vm,
+    vm_change::DryRunQuery,
 };
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -28,7 +32,8 @@ impl Client {
         vm: &VmName,
         name: Option<&SnapshotName>,
     ) -> Result<Answer<Snapshot>, ClientError> {
-        self.post_job(with_snapshot(&paths::vm(paths::VM_SNAPSHOTS, vm), Vec::new(), name)).await
+        let query = SnapshotQuery { snapshot: name.cloned() };
+        self.post_job(paths::queried(&paths::vm(paths::VM_SNAPSHOTS, vm), &query)).await
     }
 
     /// Deletes a snapshot, after the other jobs of the VM.
@@ -54,13 +59,7 @@ impl Client {
 
     /// Creates a VM with copies of another one's disks, however long that takes.
     pub async fn copy_vm(&self, vm: &VmName, copy: &CopyQuery) -> Result<Answer<Vm>, ClientError> {
-        let mut query = vec![
-            ("to", copy.to.to_string()),
-            ("stopped", copy.stopped.to_string()),
-            ("dry_run", copy.dry_run.to_string()),
-        ];
-        query.extend(copy.active.then(|| ("active", true.to_string())));
-        self.post_job(with_snapshot(&paths::vm(paths::VM_COPY, vm), query, copy.snapshot.as_ref())).await
+        self.post_job(paths::queried(&paths::vm(paths::VM_COPY, vm), copy)).await
     }
 
     /// Adds the root disk of a VM to a template, however long that takes.
@@ -69,14 +68,11 @@ impl Client {
         name: &TemplateName,
         from: &FromVmQuery,
     ) -> Result<Answer<TemplateVersion>, ClientError> {
-        let path = paths::template(paths::TEMPLATE_FROM_VM, name);
-        let mut query = vec![("vm", from.vm.to_string())];
-        query.extend(from.shared.then(|| ("shared", true.to_string())));
-        self.post_job(with_snapshot(&path, query, from.snapshot.as_ref())).await
+        self.post_job(paths::queried(&paths::template(paths::TEMPLATE_FROM_VM, name), from)).await
     }
 
     pub async fn schedules(&self) -> Result<Answer<Vec<Schedule>>, ClientError> {
-        self.get(paths::SCHEDULES).await
+        self.get(paths::queried(paths::SCHEDULES, &SchedulesQuery { times: true })).await
     }
 
     /// Sets or ends a schedule.
@@ -84,8 +80,13 @@ impl Client {
         self.put_json(paths::SCHEDULES.to_owned(), schedule).await
     }
 
+    /// Puts a schedule in the place of the present one, even if it protects less.
+    pub async fn replace_schedule(&self, schedule: &Schedule) -> Result<Answer<Schedule>, ClientError> {
+        self.put_json(paths::queried(paths::SCHEDULES, &ScheduleQuery { replace: true }), schedule).await
+    }
+
     /// Lets the smaller retention rules of a schedule's VMs take effect now.
-    pub async fn expire_snapshots_now(&self, of: &Schedule) -> Result<Answer<crate::snapshot::Expiring>, ClientError> {
+    pub async fn expire_snapshots_now(&self, of: &Schedule) -> Result<Answer<Expiring>, ClientError> {
         self.post(paths::SCHEDULES_NOW.to_owned(), self.json(of)?, &IdempotencyKey::random()).await
     }
 
@@ -102,7 +103,7 @@ impl Client {
         note: &str,
     ) -> Result<Answer<Snapshot>, ClientError> {
         let path = paths::vm(paths::VM_SNAPSHOT_NOTE, vm).replace("{snapshot}", name.as_str());
-        let path = with_query(&path, &[("note", note.to_owned())]);
+        let path = paths::queried(&path, &NoteQuery { note: note.to_owned() });
         self.without_timeout(self.write(Method::PUT, path, Body::Empty, &IdempotencyKey::random())).await
     }
 
@@ -111,11 +112,6 @@ impl Client {
     }
 }
 
-fn with_snapshot(path: &str, mut query: Vec<(&str, String)>, snapshot: Option<&SnapshotName>) -> String {
-    query.extend(snapshot.map(|name| ("snapshot", name.to_string())));
-    with_query(path, &query)
-}
-
 fn snapshot_path(template: &'static str, vm: &VmName, snapshot: &SnapshotName, dry_run: bool) -> String {
-    with_query(&paths::vm(template, vm).replace("{snapshot}", snapshot.as_str()), &[("dry_run", dry_run.to_string())])
+    paths::queried(&paths::vm(template, vm).replace("{snapshot}", snapshot.as_str()), &DryRunQuery { dry_run })
 }

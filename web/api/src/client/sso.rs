@@ -1,9 +1,12 @@
 //! The calls for single sign-on.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     paths,
-    sso::{LoginCode, LoginOutcome, LoginPoll, LoginRequest, SignInWays, Sso, SsoChanged, SsoMap, SsoUpdate},
+    sso::{
+        LoginCode, LoginOutcome, LoginPoll, LoginRequest, SignInWays, Sso, SsoChanged, SsoMap, SsoUnmapQuery, SsoUpdate,
+    },
+    vm_change::DryRunQuery,
 };
 use reqwest::Method;
 
@@ -14,32 +17,24 @@ impl Client {
 
     /// Tests the provider, and then sets it.
     pub async fn set_sso(&self, update: &SsoUpdate, dry_run: bool) -> Result<Answer<SsoChanged>, ClientError> {
-        self.change_sso(Method::PATCH, paths::SSO, None, self.json(update)?, dry_run).await
+        self.change_sso(Method::PATCH, paths::queried(paths::SSO, &DryRunQuery { dry_run }), self.json(update)?).await
     }
 
     pub async fn unset_sso(&self, dry_run: bool) -> Result<Answer<SsoChanged>, ClientError> {
-        self.change_sso(Method::DELETE, paths::SSO, None, Body::Empty, dry_run).await
+        self.change_sso(Method::DELETE, paths::queried(paths::SSO, &DryRunQuery { dry_run }), Body::Empty).await
     }
 
     pub async fn map_group(&self, rule: &SsoMap, dry_run: bool) -> Result<Answer<SsoChanged>, ClientError> {
-        self.change_sso(Method::PUT, paths::SSO_RULES, None, self.json(rule)?, dry_run).await
+        self.change_sso(Method::PUT, paths::queried(paths::SSO_RULES, &DryRunQuery { dry_run }), self.json(rule)?).await
     }
 
     pub async fn unmap_group(&self, group: &str, dry_run: bool) -> Result<Answer<SsoChanged>, ClientError> {
-        self.change_sso(Method::DELETE, paths::SSO_RULES, Some(group), Body::Empty, dry_run).await
+        let query = SsoUnmapQuery { group: group.to_owned(), dry_run };
+        self.change_sso(Method::DELETE, paths::queried(paths::SSO_RULES, &query), Body::Empty).await
     }
 
-    async fn change_sso(
-        &self,
-        method: Method,
-        path: &str,
-        group: Option<&str>,
-        body: Body,
-        dry_run: bool,
-    ) -> Result<Answer<SsoChanged>, ClientError> {
-        let mut query = Vec::from_iter(group.map(|group| ("group", group.to_owned())));
-        query.extend(dry_run.then(|| ("dry_run", true.to_string())));
-        self.without_timeout(self.write(method, with_query(path, &query), body, &IdempotencyKey::random())).await
+    async fn change_sso(&self, method: Method, path: String, body: Body) -> Result<Answer<SsoChanged>, ClientError> {
+        self.without_timeout(self.write(method, path, body, &IdempotencyKey::random())).await
     }
 
     /// This needs no token.

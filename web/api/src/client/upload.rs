@@ -2,7 +2,6 @@
 
 use super::{
     Answer, Client, ClientError, IdempotencyKey,
-    calls::with_query,
     request::{Body, Request},
 };
 use crate::{
@@ -20,7 +19,7 @@ use std::{
     },
 };
 use tokio_util::io::ReaderStream;
-use waifud_model::{digest::Sha256, name::TemplateName};
+use waifud_model::name::TemplateName;
 
 /// The size of a read and of an HTTP chunk: large enough for little overhead, and small compared with any memory.
 const CHUNK: usize = 256 << 10;
@@ -33,17 +32,6 @@ impl Client {
     ///
     /// `progress` is called with the bytes sent and the total. It starts again from zero if another endpoint must be
     /// tried.
-    pub async fn upload_template(
-        &self,
-        name: &TemplateName,
-        sha256: Option<Sha256>,
-        file: &Path,
-        progress: impl Fn(u64, u64) + Send + Sync + 'static,
-    ) -> Result<Answer<TemplateVersion>, ClientError> {
-        self.upload_version(name, &VersionUpload { sha256, ..VersionUpload::default() }, file, progress).await
-    }
-
-    /// Like [`Self::upload_template`], with other checksums and a description of the system in the image.
     pub async fn upload_version(
         &self,
         name: &TemplateName,
@@ -54,15 +42,9 @@ impl Client {
         let file_name =
             file.file_name().unwrap_or_default().to_string_lossy().replace(|c: char| !c.is_ascii_graphic(), "_");
         let (file, progress): (PathBuf, Progress) = (file.to_owned(), Arc::new(progress));
-        let sums = [
-            ("sha256", upload.sha256.map(|sum| sum.to_string())),
-            ("sha512", upload.sha512.map(|sum| sum.to_string())),
-        ];
-        let fields = sums.into_iter().chain(upload.system().fields());
-        let query: Vec<_> = fields.filter_map(|(name, value)| Some((name, value?))).collect();
         let request = Request {
             method: reqwest::Method::POST,
-            path: with_query(&paths::template(paths::TEMPLATE_VERSIONS, name), &query),
+            path: paths::queried(&paths::template(paths::TEMPLATE_VERSIONS, name), upload),
             headers: vec![(headers::FILE_NAME, file_name)],
             body: Body::Opened(Box::new(move || open(file.clone(), Arc::clone(&progress)).boxed())),
             // A failed upload is not repeated automatically, because it may be gigabytes.

@@ -2,11 +2,10 @@
 
 use super::{
     Answer, Client, ClientError, IdempotencyKey, answer,
-    calls::with_query,
     request::{Body, Request},
 };
 use crate::{
-    catalog::{CatalogCheck, CatalogDownload, CatalogEntry, CatalogEntrySet},
+    catalog::{CatalogCheck, CatalogDownload, CatalogEntry, CatalogEntrySet, CheckQuery},
     headers, paths,
     task::{Task, TaskList, TasksQuery},
     template::{Refreshed, Template, TemplateSettings, TemplateVersion},
@@ -40,8 +39,8 @@ impl Client {
         name: &TemplateName,
         arch: Option<Arch>,
     ) -> Result<Answer<CatalogCheck>, ClientError> {
-        let query = Vec::from_iter(arch.map(|arch| ("arch", arch.to_string())));
-        self.without_timeout(Request::get(with_query(&paths::template(paths::CATALOG_CHECK, name), &query))).await
+        let path = paths::queried(&paths::template(paths::CATALOG_CHECK, name), &CheckQuery { arch });
+        self.without_timeout(Request::get(path)).await
     }
 
     /// Adds the present image of a catalog entry to a template, however long the download takes.
@@ -76,14 +75,12 @@ impl Client {
 
     /// Lists the tasks that a query selects, and the nodes that did not answer.
     pub async fn find_tasks(&self, query: TasksQuery) -> Result<Answer<TaskList>, ClientError> {
-        let request =
-            Request { answer_timeout: Some(self.inner.config.answer_timeout), ..Request::get(paths::tasks(query)) };
+        let path = paths::queried(paths::TASKS, &query);
+        let request = Request { answer_timeout: Some(self.inner.config.answer_timeout), ..Request::get(path) };
         let (endpoint, response) = self.send(&request).await?;
         let names = response.headers().get(headers::SILENT).and_then(|names| names.to_str().ok()).unwrap_or_default();
         let silent = names.split(',').filter_map(|name| name.parse().ok()).collect();
-        let mut answer: Answer<Vec<Task>> = answer::json(&endpoint, response).await?;
-        // Nodes of 0.2.0 ignore the query.
-        answer.value.retain(|task| query.selects(task.id, task.result.is_some()));
+        let answer: Answer<Vec<Task>> = answer::json(&endpoint, response).await?;
         Ok(answer.map(|tasks| TaskList { tasks, silent }))
     }
 

@@ -1,44 +1,44 @@
 //! The calls that change an existing VM.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     headers, paths,
     template::TemplateSelector,
     vm::Vm,
-    vm_change::{VmRename, VmUpdate, VmUpdatePreview},
+    vm_change::{DeleteQuery, DryRunQuery, GraceQuery, ReinitQuery, VmRename, VmUpdate, VmUpdatePreview},
 };
 use reqwest::Method;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{ids::Generation, name::VmName};
 
 impl Client {
     /// Starts a VM, or resumes it if it is paused.
     pub async fn start_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        self.verb(paths::VM_START, name, &[]).await
+        self.verb(paths::VM_START, name, &()).await
     }
 
     /// Stops a VM. The guest has `grace` seconds to shut down before it is forced off. Without, it never is.
     pub async fn stop_vm(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
-        self.verb(paths::VM_STOP, name, &within(grace)).await
+        self.verb(paths::VM_STOP, name, &GraceQuery { grace }).await
     }
 
     /// Reboots a VM, which applies its pending changes. `grace` is as for [`Client::stop_vm`].
     pub async fn reboot_vm(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
-        self.verb(paths::VM_REBOOT, name, &within(grace)).await
+        self.verb(paths::VM_REBOOT, name, &GraceQuery { grace }).await
     }
 
     /// Starts or reboots a VM from the CD in its drive, once.
     pub async fn boot_vm_from_cd(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
-        self.verb(paths::VM_BOOT_CD, name, &within(grace)).await
+        self.verb(paths::VM_BOOT_CD, name, &GraceQuery { grace }).await
     }
 
     /// Pauses a VM. Its memory is kept.
     pub async fn pause_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        self.verb(paths::VM_PAUSE, name, &[]).await
+        self.verb(paths::VM_PAUSE, name, &()).await
     }
 
     pub async fn resume_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        self.verb(paths::VM_RESUME, name, &[]).await
+        self.verb(paths::VM_RESUME, name, &()).await
     }
 
     /// Recreates a VM with a new root disk from `template`, or from the newest version of its current template. All
@@ -49,9 +49,7 @@ impl Client {
         template: Option<&TemplateSelector>,
         dry_run: bool,
     ) -> Result<Answer<Vm>, ClientError> {
-        let mut query: Vec<_> = template.map(|template| ("template", template.to_string())).into_iter().collect();
-        query.extend(dry_run_query(dry_run));
-        self.verb(paths::VM_REINIT, name, &query).await
+        self.verb(paths::VM_REINIT, name, &ReinitQuery { template: template.cloned(), dry_run }).await
     }
 
     pub async fn rename_vm(&self, name: &VmName, new: &VmName) -> Result<Answer<Vm>, ClientError> {
@@ -76,13 +74,14 @@ impl Client {
         name: &VmName,
         update: &VmUpdate,
     ) -> Result<Answer<VmUpdatePreview>, ClientError> {
-        let path = with_query(&paths::vm(paths::VM, name), &dry_run_query(true));
+        let path = paths::queried(&paths::vm(paths::VM, name), &DryRunQuery { dry_run: true });
         self.patch(path, update, None, &IdempotencyKey::random()).await
     }
 
     /// Checks whether a VM could be deleted. Nothing is changed.
     pub async fn preview_delete(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        let path = with_query(&paths::vm(paths::VM, name), &dry_run_query(true));
+        let path =
+            paths::queried(&paths::vm(paths::VM, name), &DeleteQuery { dry_run: true, ..DeleteQuery::default() });
         let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());
         self.answered(request).await
     }
@@ -99,13 +98,8 @@ impl Client {
         self.answered(request.header(headers::IF_MATCH, format!("\"{}\"", expect.0))).await
     }
 
-    async fn verb(
-        &self,
-        path: &'static str,
-        name: &VmName,
-        query: &[(&str, String)],
-    ) -> Result<Answer<Vm>, ClientError> {
-        self.post(with_query(&paths::vm(path, name), query), Body::Empty, &IdempotencyKey::random()).await
+    async fn verb(&self, path: &'static str, name: &VmName, query: &impl Serialize) -> Result<Answer<Vm>, ClientError> {
+        self.post(paths::queried(&paths::vm(path, name), query), Body::Empty, &IdempotencyKey::random()).await
     }
 
     async fn patch<T: DeserializeOwned>(
@@ -121,12 +115,4 @@ impl Client {
         }
         self.answered(request).await
     }
-}
-
-fn within(grace: Option<u32>) -> Vec<(&'static str, String)> {
-    grace.map(|seconds| ("grace", seconds.to_string())).into_iter().collect()
-}
-
-fn dry_run_query(dry_run: bool) -> Vec<(&'static str, String)> {
-    dry_run.then(|| ("dry_run", true.to_string())).into_iter().collect()
 }

@@ -46,10 +46,8 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
     document.drivers_cd = hardware.drivers_cd.as_ref().map(|cd| Some(selector(cd, templates)));
     document.bridges = other(hardware.bridges.clone(), &Vec::new());
     vm_setting_names! { (export_plain) { document, hardware } hardware }
-    if feature_level >= level::FOURTH {
-        document.multiqueue = other(hardware.multiqueue, &true);
-        document.generation_id = other(hardware.generation_id, &true);
-    }
+    document.multiqueue = other(hardware.multiqueue, &true);
+    document.generation_id = other(hardware.generation_id, &true);
     if feature_level >= level::FIFTH {
         document.virtio_mem = other(hardware.virtio_mem, &hardware.os.suits_virtio_mem(vm.datasource));
     }

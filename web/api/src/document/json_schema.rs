@@ -4,7 +4,7 @@
 //! OpenAPI 3.1 schemas are already JSON Schema. This module only adds `kind` and the root, which describes how a file
 //! can contain documents.
 
-use super::{ALL_KINDS, NodeDocument, Size, TemplateDocument, VmDocument};
+use super::{KINDS, NodeDocument, Size, TemplateDocument, VmDocument};
 use crate::{firewall::NetRuleSpec, forward::ForwardCreate};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
@@ -69,14 +69,14 @@ pub fn json_schema() -> Value {
         ForwardCreate::schema(),
         NetRuleSpec::schema(),
     ];
-    let mut parts: Vec<_> = ALL_KINDS.map(str::to_owned).into_iter().zip(schemas).collect();
+    let mut parts: Vec<_> = KINDS.map(str::to_owned).into_iter().zip(schemas).collect();
     VmDocument::schemas(&mut parts);
     TemplateDocument::schemas(&mut parts);
     NodeDocument::schemas(&mut parts);
     // All of these types can be written as JSON. If one could not, the test below would fail.
     let mut defs: Map<String, Value> =
         parts.into_iter().filter_map(|(name, part)| Some((name, serde_json::to_value(part).ok()?))).collect();
-    for kind in ALL_KINDS {
+    for kind in KINDS {
         if let Some(properties) = defs.get_mut(kind).and_then(|part| part.get_mut("properties")?.as_object_mut()) {
             properties.insert("kind".to_owned(), json!({ "const": kind, "description": "The kind of document." }));
         }
@@ -87,8 +87,8 @@ pub fn json_schema() -> Value {
         }
     }
     let of = |kind: &str| json!({ "$ref": format!("#/$defs/{kind}") });
-    let document = json!({ "required": ["kind"], "oneOf": ALL_KINDS.map(of) });
-    let lists: Map<_, _> = ALL_KINDS
+    let document = json!({ "required": ["kind"], "oneOf": KINDS.map(of) });
+    let lists: Map<_, _> = KINDS
         .map(|kind| {
             (kind.to_owned(), json!({ "type": "array", "items": of(kind), "description": "Documents of this kind." }))
         })
@@ -150,7 +150,7 @@ mod tests {
             let pointer = reference.strip_prefix('#').unwrap();
             assert!(schema.pointer(pointer).is_some(), "{reference}");
         }
-        for kind in ALL_KINDS {
+        for kind in KINDS {
             let part = &schema["$defs"][kind];
             assert_eq!(part["additionalProperties"], json!(false), "{kind}");
             assert_eq!(part["properties"]["kind"]["const"], json!(kind));

@@ -23,7 +23,7 @@ macro_rules! with_system {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[$described(value_type = Option<String>)]
             pub firmware: Option<waifud_model::hardware::Firmware>,
-            /// `windows` gives VMs from the image what Windows needs. Since feature level 3.
+            /// `windows` gives VMs from the image what Windows needs.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[$described(value_type = Option<String>)]
             pub os: Option<waifud_model::hardware::GuestOs>,

@@ -264,7 +264,7 @@ pub struct PlacementPreview {
     /// The size of its root disk, in bytes.
     #[schema(value_type = u64)]
     pub disk: ByteSize,
-    /// Its virtual CPUs. Absent from an older node, as are the next two.
+    /// Its virtual CPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpus: Option<u32>,
     /// Its memory, in bytes.

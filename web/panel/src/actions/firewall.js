@@ -6,7 +6,7 @@ import { hasClusterCard } from "../logic/cards.js";
 import { accessRows, accessText, allowRules, checkText, REACHES, shortened } from "../logic/firewall.js";
 import { count, sentence } from "../logic/format.js";
 import { resource } from "../store/resource.js";
-import { store, whyNoChange, whyNotLevel4 } from "../store/store.js";
+import { store, whyNoChange } from "../store/store.js";
 import { trial } from "../store/trial.js";
 import { ask, optionsOf } from "../ui/dialog.js";
 import { table } from "../ui/table.js";
@@ -79,7 +79,7 @@ const kinds = () => [
   { label: "Isolate by a label…", run: askToIsolate },
 ];
 
-const whyNot = () => whyNoChange("operator") || whyNotLevel4("Rules");
+const whyNot = () => whyNoChange("operator");
 
 /** The form that checks a connection. Its answer follows changes of rules and labels. @param {Life} life */
 function checkForm(life) {

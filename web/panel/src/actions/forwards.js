@@ -6,7 +6,7 @@ import { capitalized } from "../logic/format.js";
 import { forwardRequest, guestPorts, openText, readiness, targetText, webUrl } from "../logic/forwards.js";
 import { LABELS_HINT, labelsText } from "../logic/labels.js";
 import { resource } from "../store/resource.js";
-import { store, whyNoChange, whyNotLevel4 } from "../store/store.js";
+import { store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
@@ -112,7 +112,7 @@ const targets = () => [
 /** @param {Vm} [vm] @returns {Action} */
 const add = (vm) => ({
   label: "Add a forward…",
-  reason: whyNoChange("vm") || whyNotLevel4("Forwards") || (vm && !hasClusterCard(vm) ? NO_CARD : ""),
+  reason: whyNoChange("vm") || (vm && !hasClusterCard(vm) ? NO_CARD : ""),
   run: () => (vm ? askForVm(vm) : ask({ title: "Add a forward", menu: targets })),
 });
 

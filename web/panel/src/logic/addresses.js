@@ -34,10 +34,10 @@ export function pageAfterSignIn(next) {
 }
 
 /**
- * A page on another node. Older nodes do not report their panel's URL; by default it has the port of their address.
+ * A page on another node.
  * @param {ClusterNode} node @param {string} page
  */
 export function onNode(node, page) {
-  const origin = node.panel ?? `https://${node.address}`;
+  const origin = node.panel ?? "";
   return /^https:\/\/[\w.:[\]-]+$/.test(origin) ? origin + page : undefined;
 }

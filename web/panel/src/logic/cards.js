@@ -9,7 +9,7 @@ export function cardsOf({ bridges = [], macs = "", vlans = "" }) {
   return bridges.map((bridge, index) => ({ bridge, mac: at(macs, index), vlans: at(vlans, index) }));
 }
 
-/** The change that gives a VM these cards. Older nodes refuse the newer lists, so it has only those that matter. @param {Vm} vm @param {Card[]} cards */
+/** The change that gives a VM these cards. It leaves out the lists that stay empty. @param {Vm} vm @param {Card[]} cards */
 export const withCards = (vm, cards) => ({
   bridges: cards.map(({ bridge }) => bridge),
   macs: vm.macs ? cards.map(({ mac }) => mac ?? "auto").join(",") : undefined,

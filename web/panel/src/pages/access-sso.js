@@ -6,7 +6,7 @@ import { planText, providerFields, providerRequest, sessionLength } from "../log
 import { rightsFields, rightsRequest, scopeText } from "../logic/token-rights.js";
 import { tokenLines } from "../logic/tokens.js";
 import { resource } from "../store/resource.js";
-import { whyNoChange, whyNotLevel4 } from "../store/store.js";
+import { whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { factList } from "../ui/lists.js";
 import { table } from "../ui/table.js";
@@ -17,7 +17,7 @@ import html from "./access-sso.html";
 
 const DRY_RUN = "?dry_run=true";
 
-const whyNot = () => whyNoChange("admin") || whyNotLevel4("Sign-ins with a provider");
+const whyNot = () => whyNoChange("admin");
 
 /** @param {Change} change */
 async function apply(change) {

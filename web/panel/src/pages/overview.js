@@ -116,8 +116,7 @@ export default view(html, (life) => {
     states,
     events,
     coverage: memo(() => [statuses.value, targets.value, store.vms], coverageSummary),
-    // Older nodes have no backups.
-    coverageProblem: () => (statuses.problem?.status === 404 ? undefined : statuses.problem),
+    coverageProblem: () => statuses.problem,
     nodes: nodeTable(),
     recent: eventList(() => events.value && [...events.value].reverse()),
     quorum: () => quorumText(store.nodes, store.cluster?.quorum ?? false),

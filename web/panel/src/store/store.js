@@ -49,13 +49,6 @@ export function whyNotAllowed(need) {
   return missingRight(store.session, need) || lost;
 }
 
-/** Forwards, the firewall and expiries need it. */
-export const hasLevel4 = () => (store.cluster?.feature_level ?? 1) >= 4;
-
-/** @param {string} things a plural */
-export const whyNotLevel4 = (things) =>
-  hasLevel4() ? "" : `${things} need feature level 4. Upgrade all nodes, then run waifuctl cluster upgrade.`;
-
 /** The nodes that can have VMs. */
 export const hosts = () => store.nodes.filter((node) => !node.witness);
 

@@ -53,7 +53,7 @@ const READERS = {
   async settings() {
     /** @type {Api.VmSetting[]} */
     const all = await read("/schema/vm-settings");
-    store.settings = Object.freeze(all.filter(({ since }) => since <= (store.cluster?.feature_level ?? 1)));
+    store.settings = Object.freeze(all.filter(({ since }) => since <= (store.cluster?.feature_level ?? 4)));
   },
   async net() {
     store.net = await read("/net");

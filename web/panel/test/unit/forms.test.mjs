@@ -55,8 +55,8 @@ test("signing in leads only to pages of the panel", () => {
 });
 
 test("links to nodes are made only from addresses", () => {
-  assert.equal(onNode({ address: "[2001:db8::1]:7443" }, "/vms"), "https://[2001:db8::1]:7443/vms");
-  assert.equal(onNode({ panel: "https://n1.ts.net:8443", address: "192.0.2.1:7443" }, "/"), "https://n1.ts.net:8443/");
+  assert.equal(onNode({ panel: "https://[2001:db8::1]:7443" }, "/vms"), "https://[2001:db8::1]:7443/vms");
+  assert.equal(onNode({ panel: "https://n1.ts.net:8443" }, "/"), "https://n1.ts.net:8443/");
   assert.equal(onNode({ panel: "javascript:alert(1)//" }, "/"), undefined);
-  assert.equal(onNode({ address: "n1@a.example/" }, "/"), undefined);
+  assert.equal(onNode({ panel: "https://n1@a.example/" }, "/"), undefined);
 });

@@ -11,7 +11,6 @@ use super::vm_change::about;
 use crate::{app::App, caller::Caller, problem::Failure, request::lookup::look_up, view};
 use waifud_api::backup as wire;
 use waifud_control::{
-    error::ControlError,
     ports::BackupsError,
     propose::{self, Author, Done},
 };
@@ -19,7 +18,6 @@ use waifud_model::{
     backup::{Backup, BackupCommand, Target, short_id},
     command::Command,
     digest::Sha256,
-    level,
     name::TargetName,
     reject::Reject,
     token::Role,
@@ -28,7 +26,6 @@ use waifud_model::{
 
 /// Finds a target; without a name, the only one.
 pub(crate) async fn target(app: &App, name: Option<TargetName>) -> Result<Target, Failure> {
-    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     let find = move |mut all: Vec<Target>| {
         let names = all.iter().map(|target| target.name.as_str()).collect::<Vec<_>>().join(", ");
         all.retain(|target| name.as_ref().is_none_or(|name| target.name == *name));

@@ -119,7 +119,7 @@ pub(crate) async fn plan(
         backup.foreign.then(|| format!("another cluster made this backup, on its node {}", backup.node)),
     );
     let mut spec = was.spec.clone();
-    spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
+    spec.leave_template(version.as_ref());
     spec.hardware.neutral_uuid = true;
     if !has_cd && spec.hardware.cd.take().is_some() {
         notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
@@ -258,9 +258,7 @@ pub(crate) async fn plan(
             ));
         }
         if old.ip != vm.ip {
-            let is_bound = moves && app.consensus.check_level(level::THIRD).is_err();
-            let why = if is_bound { "belongs to the subnet of the old node" } else { "stays with the present VM" };
-            notes.push(format!("it does not keep the address {}, which {why}", old.ip));
+            notes.push(format!("it does not keep the address {}, which stays with the present VM", old.ip));
         }
         if old.desired != Desired::Stopped && old.node != app.node && app.observed().alive(old.node).is_none() {
             let node = owner_name(app, &old).await?;
@@ -305,8 +303,8 @@ pub(crate) async fn plan(
 
 async fn try_out(app: &App, command: &RestoreVm) -> Result<Vm, Failure> {
     let tried = command.clone();
-    let needed = settings::level_of(&command.create.spec).max(level::SECOND);
-    Ok(propose::dry_run(&app.consensus, &Scope::default(), needed, move |view| view.try_restore_backup(&tried)).await?)
+    app.consensus.check_level(settings::level_of(&command.create.spec)).map_err(ControlError::Propose)?;
+    Ok(propose::dry_run(&app.consensus, &Scope::default(), move |view| view.try_restore_backup(&tried)).await?)
 }
 
 /// True if there are laptops, and no living node has the VM's address in its subnet. Such a node would pass their packets on.

@@ -21,7 +21,6 @@ use waifud_control::{
 };
 use waifud_model::{
     backup::{Access, BackupCommand, BackupSchedule, Mail, Notify},
-    level,
     name::TargetName,
     scope::Scope,
     size::ByteSize,
@@ -42,7 +41,6 @@ pub(crate) async fn set_target(
     BackupTargetSet { access, rate }: BackupTargetSet,
     wire::BackupTargetQuery { existing, read_only }: wire::BackupTargetQuery,
 ) -> Result<(Done<wire::BackupTarget>, Option<String>), Failure> {
-    app.consensus.check_level(level::SECOND).map_err(ControlError::Propose)?;
     // Without a quorum, the password of a new repository would be lost.
     app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let key = name.clone();
@@ -130,7 +128,7 @@ pub(crate) async fn remove_target(
 /// The VMs that a request is about, or none for the cluster's state, and its target.
 pub(crate) async fn subject_of(
     app: &App,
-    request: &wire::TimedBackupSchedule,
+    request: &wire::BackupSchedule,
     headers: &HeaderMap,
 ) -> Result<(Option<ScheduleTarget>, TargetName), Failure> {
     let vms = match (request.vm.clone(), request.labels.clone(), request.cluster) {
@@ -155,14 +153,14 @@ pub(crate) async fn set_schedule(
     app: &App,
     author: &Author,
     (vms, target): (Option<ScheduleTarget>, TargetName),
-    request: wire::TimedBackupSchedule,
+    request: wire::BackupSchedule,
     query: ScheduleQuery,
-) -> Result<Done<wire::TimedBackupSchedule>, Failure> {
+) -> Result<Done<wire::BackupSchedule>, Failure> {
     let all = app.consensus.read(|view| view.all_schedules()).await?;
     let old = all.backups.iter().find(|old| old.vms == vms && old.target == target);
     let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: old.verify_at });
     let new = Timetable::after(app, old, request.terms(), query)?;
-    let shown = wire::TimedBackupSchedule {
+    let shown = wire::BackupSchedule {
         target: Some(target.clone()),
         every: new.map(|new| new.every),
         keep: new.map(|new| new.keep),

@@ -38,8 +38,7 @@ pub(crate) async fn run(
     let (restored, node) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let replaced = replaced_by(app, &restored).await?;
     let undo = UndoRestore { restored: restored.id, replaced: replaced.id, stopped };
-    let back =
-        propose::dry_run(&app.consensus, &author.scope, level::FIFTH, move |view| view.try_undo_restore(undo)).await?;
+    let back = propose::dry_run(&app.consensus, &author.scope, move |view| view.try_undo_restore(undo)).await?;
     let (name, old) = (&restored.name, &replaced.name);
     let status = vm_status(&replaced, &app.observed());
     if status.silent.is_some() {

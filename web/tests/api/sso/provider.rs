@@ -8,9 +8,9 @@ use axum::{
 };
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use http::StatusCode;
-use ring::{
-    rand::SystemRandom,
-    signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _},
+use jsonwebtoken::{
+    Algorithm, EncodingKey, crypto,
+    jwk::{CommonParameters, Jwk},
 };
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -20,24 +20,25 @@ fn encoded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(super) struct Key(EcdsaKeyPair);
+pub(super) struct Key(EncodingKey);
 
 impl Key {
     pub(super) fn new() -> Self {
-        let random = SystemRandom::new();
-        let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ES256, &random).unwrap();
-        Self(EcdsaKeyPair::from_pkcs8(&ES256, pkcs8.as_ref(), &random).unwrap())
+        // A P-256 key in PKCS #8 is this prefix and the secret.
+        let prefix = hex::decode("3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420").unwrap();
+        Self(EncodingKey::from_ec_der(&[prefix, rand::random::<[u8; 32]>().to_vec()].concat()))
     }
 
     pub(super) fn public(&self) -> Value {
-        let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
-        json!({ "keys": [{ "kty": "EC", "crv": "P-256", "kid": "one", "x": encoded(x), "y": encoded(y) }] })
+        let mut key = Jwk::from_encoding_key(&self.0, Algorithm::ES256).unwrap();
+        key.common = CommonParameters { key_id: Some("one".to_owned()), ..CommonParameters::default() };
+        json!({ "keys": [key] })
     }
 
     pub(super) fn sign(&self, algorithm: &str, claims: &Value) -> String {
         let header = json!({ "alg": algorithm, "kid": "one" });
         let message = format!("{}.{}", encoded(header.to_string()), encoded(claims.to_string()));
-        format!("{message}.{}", encoded(self.0.sign(&SystemRandom::new(), message.as_bytes()).unwrap()))
+        format!("{message}.{}", crypto::sign(message.as_bytes(), &self.0, Algorithm::ES256).unwrap())
     }
 }
 

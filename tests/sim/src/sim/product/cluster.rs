@@ -72,14 +72,12 @@ impl Cluster {
             Self { trace, rng, tally, hosts, daemons, network, alarm, index, uptime, ticks, frozen, planted };
         let founder = cluster.daemon(0)?.consensus.clone();
         cluster.finish(0, async move { founder.bootstrap().await })??;
-        for command in founding::init(ClusterId::from_random(CLUSTER), 24, cluster.hosts[0].node.clone()) {
+        for command in founding::init(ClusterId::from_random(CLUSTER), 24, cluster.hosts[0].node.clone(), level::NEWEST)
+        {
             cluster.propose(command)?;
         }
         for at in 1..3 {
             cluster.propose(founding::add_node(cluster.hosts[at].node.clone()))?;
-        }
-        for level in level::FIRST + 1..=level::NEWEST {
-            cluster.propose(Command::RaiseFeatureLevel(level))?;
         }
         let status = cluster.daemon(0)?.consensus.status();
         cluster.run_until(PATIENCE, |_| status.borrow().voters.len() == 3 && !status.borrow().membership_changing);
@@ -151,8 +149,7 @@ impl Cluster {
     pub(super) fn propose(&mut self, command: Command) -> Result<()> {
         let key = self.rng.number().to_string();
         let request = RequestKey { body: Blake3::of(key.as_bytes()), key, origin: Origin::Client };
-        let is_own = matches!(command, Command::RaiseFeatureLevel(_));
-        let actor = if is_own { Actor::Node(self.hosts[0].node.id) } else { self.root(0).actor };
+        let actor = self.root(0).actor;
         let proposal = Proposal { request, actor, command, request_id: None };
         let end = self.uptime + PATIENCE;
         loop {

@@ -89,8 +89,6 @@ export default view(html, (life) => {
     schedules,
     isFiltered,
     filter: (/** @type {boolean} */ isOn) => setQuery({ only: isOn ? "trouble" : "" }),
-    // A cluster that can make backups always lists its own state.
-    isUnsupported: () => statuses.problem?.status === 404 || (!isScoped && statuses.value?.length === 0),
     alerts: () => alerts(statuses.value ?? [], targets.value ?? []),
     addTarget: () => addTarget(targets.value),
     addSchedule: () => addSchedule(targets.value),

@@ -13,7 +13,7 @@ import { sizeIn } from "../../logic/splits.js";
 import { isIso, templateLabel } from "../../logic/templates.js";
 import { recall, remember } from "../../store/preferences.js";
 import { go, route } from "../../store/route.js";
-import { hasLevel4, hosts, store, whyNoChange } from "../../store/store.js";
+import { hosts, store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
 import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
@@ -172,8 +172,8 @@ export default view(withFields(html), (life) => {
       hint: "While the guest runs. Empty lets the cluster choose.",
     };
     const hint = "Optional. The VM is deleted after this time, such as 90m, 2h or 7d.";
-    const expiry = hasLevel4() ? [{ ...EXPIRES, hint, value: draft.expires }] : [];
-    return [...plain, ...expiry, { ...growth, group: "Limits", value: draft.memoryMax, split: sizeIn("G") }];
+    const expiry = { ...EXPIRES, hint, value: draft.expires };
+    return [...plain, expiry, { ...growth, group: "Limits", value: draft.memoryMax, split: sizeIn("G") }];
   }
 
   async function submit() {
@@ -202,7 +202,6 @@ export default view(withFields(html), (life) => {
   return {
     store,
     hosts,
-    hasLevel4,
     draft,
     check,
     sending,

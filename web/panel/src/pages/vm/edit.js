@@ -1,6 +1,6 @@
 // The buttons that resize a VM, and edit its settings and its expiry. Their dialogs are loaded when they are first needed.
 import { changeVm } from "../../actions/vms.js";
-import { whyNoChange, whyNotLevel4 } from "../../store/store.js";
+import { whyNoChange } from "../../store/store.js";
 
 const load = () => import("./edit-dialogs.js");
 
@@ -21,7 +21,7 @@ export const editSettings = (vm) => ({
 /** @param {Vm} vm @returns {Action} */
 export const setExpiry = (vm) => ({
   label: vm.expires_at ? "Change the expiry…" : "Set an expiry…",
-  reason: whyNoChange("vm") || whyNotLevel4("Expiries") || (vm.protected ? "A protected VM never expires." : ""),
+  reason: whyNoChange("vm") || (vm.protected ? "A protected VM never expires." : ""),
   run: async () => (await load()).askForExpiry(vm),
 });
 

@@ -1,4 +1,4 @@
-// Backups with what the real nodes of the tests do not have: S3, a dead node with several VMs, a scope, an old version.
+// Backups with what the real nodes of the tests do not have: S3, a dead node with several VMs, a scope.
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { button, closeDialog, closed, dialog, field, inspect, link, row, sees, submit, visit } from "../support.mjs";
@@ -165,7 +165,7 @@ export const backupSteps = {
     await page.unrouteAll();
   },
 
-  async "backups are explained without a target, with a scope, on old nodes"(page, cluster) {
+  async "backups are explained without a target, and with a scope"(page, cluster) {
     const none = [{ state: "none" }, { vm: "wiki", state: "none" }];
     await open(page, cluster, "/", { "/backup-targets": [], "/backup-status": none });
     await link(page, "Set up backups").click();
@@ -178,10 +178,5 @@ export const backupSteps = {
     await button(page, "Restore wiki").press("Enter");
     await sees(dialog(page), "can only list");
     assert.equal(await page.getByText("cannot do that").count(), 0);
-
-    await page.route("**/backup-status", (route) => route.fulfill({ status: 404, json: { detail: "no endpoint" } }));
-    await open(page, cluster, "/backups");
-    await sees(page, "need a newer version");
-    await page.unrouteAll();
   },
 };

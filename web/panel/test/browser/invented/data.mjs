@@ -65,6 +65,7 @@ function inventNode(name, index, vms) {
   return {
     name,
     address: `192.0.2.${index + 1}:7443`,
+    panel: `https://192.0.2.${index + 1}:7443`,
     alive: name !== SILENT,
     since: ago(26),
     cordoned: false,
