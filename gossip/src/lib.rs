@@ -15,7 +15,7 @@
 //! This crate does not know about consensus. It transports bytes between authenticated peers, detects which are
 //! alive, and spreads small observations, but makes no decisions. Gossip is never stored, and apply never reads it.
 //!
-//! An idle node pays for its wake-ups, so nothing polls quickly. Regular work ends its pauses on a common grid (`node/tasks`).
+//! An idle node pays for its wake-ups, so nothing polls quickly. Regular work ends its pauses on a common grid (`consensus/tasks`).
 //! Raft's timer runs only on a voter that hears no leader, and learners get one heartbeat a second
 //! (`consensus/src/raft/pulse.rs`). Voters get four, because these decide how soon a leader is replaced.
 //!

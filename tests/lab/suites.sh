@@ -117,7 +117,7 @@ suite upgrade slow 30 'consensus/src/*/schema*' consensus/src/raft/{stored,types
 	crate:{chitchat,openraft,postcard,rmp-serde,rustic_core}
 upgrade() { tests/lab/upgrade.sh; }
 
-suite debian slow 25 node/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phone_home,seed}.rs} node/metadata/src/serve \
+suite debian slow 25 web/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phone_home,seed}.rs} node/metadata/src/serve \
 	node/hypervisor/src/agent node/vms/src/jobs/freeze.rs tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
 debian() { cargo_test --test guests datasources::; }
 

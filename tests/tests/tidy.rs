@@ -30,7 +30,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     ("consensus", "waifud-consensus", &["waifud-common", "waifud-macros", "waifud-model"]),
     ("consensus/common", "waifud-common", &[]),
     (
-        "consensus/control",
+        "web/control",
         "waifud-control",
         &["waifud-api", "waifud-common", "waifud-consensus", "waifud-macros", "waifud-model", "waifud-tasks"],
     ),
@@ -63,7 +63,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("node/backup", "waifud-backup", &["waifud-common", "waifud-macros"]),
-    ("node/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
+    ("web/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
     (
         "node/hypervisor",
         "waifud-hypervisor",
@@ -95,7 +95,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("node/storage", "waifud-storage", &["waifud-common", "waifud-macros", "waifud-model", "waifud-tasks"]),
-    ("node/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
+    ("consensus/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
     (
         "node/vms",
         "waifud-vms",

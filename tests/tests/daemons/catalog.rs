@@ -9,7 +9,7 @@ use waifud_api::catalog::CatalogEntry;
 use waifud_model::hardware::Firmware;
 use waifud_tests::lab::WebServer;
 
-const STOCK: &str = include_str!("../../../consensus/control/src/templates/catalog/stock.toml");
+const STOCK: &str = include_str!("../../../web/control/src/templates/catalog/stock.toml");
 const FILE: &str = "/etc/waifud/catalog.toml";
 
 /// Publishes an entry's image with this version number, and its checksum as its distribution writes it.
