@@ -3,9 +3,9 @@
 //! Requests and answers are already encoded. An implementation authenticates the peer and does nothing else: it does
 //! not look into the bytes, retry or queue.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use std::{fmt::Debug, path::PathBuf, time::Duration};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// Sends messages to other nodes.

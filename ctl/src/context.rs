@@ -11,17 +11,12 @@ use crate::{
     time::{now, short_span},
     typed::Format,
 };
-use std::{
-    collections::BTreeSet,
-    ops::Deref,
-    sync::{Mutex, Once},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, ops::Deref, sync::Once, time::Duration};
 use waifud_api::{
     client::{Answer, Client, Freshness},
     time::Time,
 };
-use waifud_common::mutex::lock;
 
 /// What commands that use the API need.
 #[derive(Debug)]
@@ -133,7 +128,7 @@ impl Context {
 
     /// The server's warnings so far.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        lock(&self.warned).iter().cloned().collect()
+        self.warned.lock().iter().cloned().collect()
     }
 
     pub(crate) fn unchecked(self, unchecked: bool) -> Self {
@@ -145,7 +140,7 @@ impl Context {
         self.follow_cas();
         self.show_warnings(&answer.freshness);
         if let Some(note) = self.staleness(&answer.freshness)
-            && lock(&self.warned).insert("stale".to_owned())
+            && self.warned.lock().insert("stale".to_owned())
         {
             self.hint(&note);
         }
@@ -166,7 +161,7 @@ impl Context {
 
     /// Prints the server's warnings, each only once.
     pub(crate) fn show_warnings(&self, freshness: &Freshness) {
-        let mut warned = lock(&self.warned);
+        let mut warned = self.warned.lock();
         for warning in &freshness.warnings {
             if warned.insert(warning.clone()) {
                 self.hint(&format!("warning: {warning}"));

@@ -27,18 +27,17 @@ const TOP: &[&str] = &[
 
 /// The allowed dependencies between the crates of the workspace: directory, crate, dependencies.
 const GRAPH: &[(&str, &str, &[&str])] = &[
-    ("consensus", "waifud-consensus", &["waifud-common", "waifud-macros", "waifud-model"]),
+    ("consensus", "waifud-consensus", &["waifud-common", "waifud-model"]),
     ("consensus/common", "waifud-common", &[]),
     (
         "web/control",
         "waifud-control",
-        &["waifud-api", "waifud-common", "waifud-consensus", "waifud-macros", "waifud-model", "waifud-tasks"],
+        &["waifud-api", "waifud-common", "waifud-consensus", "waifud-model", "waifud-tasks"],
     ),
-    ("consensus/macros", "waifud-macros", &[]),
     ("consensus/model", "waifud-model", &["waifud-common"]),
     ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-import", "waifud-model"]),
     ("ctl/provider", "terraform-provider-waifud", &["waifuctl", "waifud-api", "waifud-model"]),
-    ("gossip", "waifud-gossip", &["waifud-common", "waifud-macros", "waifud-model"]),
+    ("gossip", "waifud-gossip", &["waifud-common", "waifud-model"]),
     (
         "node",
         "waifud-node",
@@ -51,7 +50,6 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-control",
             "waifud-gossip",
             "waifud-hypervisor",
-            "waifud-macros",
             "waifud-mesh",
             "waifud-metadata",
             "waifud-model",
@@ -62,7 +60,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-web",
         ],
     ),
-    ("node/backup", "waifud-backup", &["waifud-common", "waifud-macros"]),
+    ("node/backup", "waifud-backup", &["waifud-common"]),
     ("web/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
     (
         "node/hypervisor",
@@ -71,15 +69,14 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-api",
             "waifud-cloudinit",
             "waifud-common",
-            "waifud-macros",
             "waifud-model",
             "waifud-net",
             "waifud-storage",
             "waifud-tasks",
         ],
     ),
-    ("node/mesh", "waifud-mesh", &["waifud-common", "waifud-macros"]),
-    ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-macros", "waifud-model"]),
+    ("node/mesh", "waifud-mesh", &["waifud-common"]),
+    ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-model"]),
     (
         "node/net",
         "waifud-net",
@@ -87,14 +84,13 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-cloudinit",
             "waifud-common",
             "waifud-consensus",
-            "waifud-macros",
             "waifud-mesh",
             "waifud-model",
             "waifud-storage",
             "waifud-tasks",
         ],
     ),
-    ("node/storage", "waifud-storage", &["waifud-common", "waifud-macros", "waifud-model", "waifud-tasks"]),
+    ("node/storage", "waifud-storage", &["waifud-common", "waifud-model", "waifud-tasks"]),
     ("consensus/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
     (
         "node/vms",
@@ -106,7 +102,6 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-consensus",
             "waifud-control",
             "waifud-hypervisor",
-            "waifud-macros",
             "waifud-model",
             "waifud-net",
             "waifud-storage",
@@ -126,7 +121,6 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-control",
             "waifud-gossip",
             "waifud-hypervisor",
-            "waifud-macros",
             "waifud-model",
             "waifud-net",
             "waifud-node",
@@ -147,7 +141,6 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-consensus",
             "waifud-control",
             "waifud-import",
-            "waifud-macros",
             "waifud-model",
             "waifud-tasks",
         ],
@@ -166,6 +159,7 @@ const ALONE: &[(&str, &[&str])] = &[
     ("boringtun", &["waifud-mesh"]),
     ("prost", &["terraform-provider-waifud"]),
     ("redis", &["waifud-metadata"]),
+    ("ring", &["waifud-backup", "waifud-gossip", "waifud-metadata"]),
     ("rustic_core", &["waifud-backup"]),
     ("smoltcp", &["waifud-metadata"]),
 ];
@@ -349,6 +343,22 @@ fn crates_have_only_allowed_dependencies() {
     findings
         .extend(IMPURE.iter().filter(|name| model.contains_key(*name)).map(|name| format!("the model uses {name}")));
     none(&findings, "these dependencies are not allowed");
+}
+
+#[test]
+fn top_folders_import_only_those_below_them() {
+    let floors: [&[&str]; 4] = [&["gossip", "consensus"], &["web"], &["node", "ctl"], &["tests"]];
+    let floor = |directory: &str| {
+        let top = directory.split('/').next().unwrap_or_default();
+        floors.iter().position(|floor| floor.contains(&top)).expect("a folder on a floor")
+    };
+    let mut findings = Vec::new();
+    // Another test compares the graph with the manifests.
+    for (directory, _, allowed) in GRAPH {
+        let higher = GRAPH.iter().filter(|(other, name, _)| allowed.contains(name) && floor(other) > floor(directory));
+        findings.extend(higher.map(|(other, _, _)| format!("{directory} imports {other}")));
+    }
+    none(&findings, "a top folder must not import a higher one");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! The port through which a request reaches another node.
 
 use crate::caller::Caller;
+use async_trait::async_trait;
 use axum::body::Body;
 use std::fmt;
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// Sends an HTTP request to the same router on another node.

@@ -5,9 +5,7 @@
 pub mod causes;
 pub mod clock;
 pub mod files;
-pub mod mutex;
 pub mod nearest;
-pub mod opaque;
 pub mod rate;
 pub mod shell;
 pub mod side_file;

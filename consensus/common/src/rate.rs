@@ -4,11 +4,10 @@
 //! request moves forward by its share of a second, and which may not run too far ahead of the clock. The current time
 //! is an argument.
 
-use crate::mutex::lock;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     hash::Hash,
-    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -44,7 +43,7 @@ impl<K: Eq + Hash> Limiter<K> {
 
     /// Counts one request at `now`. If the caller sends too many, the error is how long it should wait.
     pub fn admit(&self, caller: K, now: Instant) -> Result<(), Duration> {
-        let mut used_until = lock(&self.used_until);
+        let mut used_until = self.used_until.lock();
         if used_until.len() >= CALLERS_MAX && !used_until.contains_key(&caller) {
             used_until.retain(|_, until| *until > now);
             if used_until.len() >= CALLERS_MAX {
@@ -91,8 +90,8 @@ mod tests {
             assert_eq!(limiter.admit(caller, start), Ok(()));
         }
         assert_eq!(limiter.admit(CALLERS_MAX, start), Ok(()));
-        assert_eq!(limiter.used_until.lock().unwrap().len(), CALLERS_MAX);
+        assert_eq!(limiter.used_until.lock().len(), CALLERS_MAX);
         assert_eq!(limiter.admit(CALLERS_MAX, start + Duration::from_secs(1)), Ok(()));
-        assert_eq!(limiter.used_until.lock().unwrap().len(), 1);
+        assert_eq!(limiter.used_until.lock().len(), 1);
     }
 }

@@ -3,14 +3,10 @@
 use super::DatabaseError;
 use crate::config::Storage;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rusqlite::Connection;
-use std::{
-    any::Any,
-    fmt,
-    sync::{Arc, Mutex},
-};
+use std::{any::Any, fmt, sync::Arc};
 use tokio::{sync::Semaphore, task::spawn_blocking};
-use waifud_common::mutex::lock;
 
 /// Further reads wait: each costs a thread, and a connection that must compile its statements and fill its cache. A snapshot,
 /// a digest and a backup may each take one for seconds.
@@ -47,12 +43,12 @@ impl Readers {
 
     /// Closes the idle connections. SQLite cleans up the write-ahead log only if the writer is the last to close.
     pub(crate) fn close(&self) {
-        lock(&self.shared.idle).clear();
+        self.shared.idle.lock().clear();
     }
 
     /// Keeps one connection, without its cache.
     pub(crate) fn release_memory(&self) {
-        let mut idle = lock(&self.shared.idle);
+        let mut idle = self.shared.idle.lock();
         idle.truncate(1);
         idle.iter().for_each(release_memory);
     }
@@ -100,7 +96,7 @@ pub(super) fn release_memory(connection: &Connection) {
 
 impl Shared {
     fn lend(&self, read: Read) -> Result<Box<dyn Any + Send>, DatabaseError> {
-        let idle = lock(&self.idle).pop();
+        let idle = self.idle.lock().pop();
         let mut connection = match idle {
             Some(connection) => connection,
             None => (self.open)()?,
@@ -109,7 +105,7 @@ impl Shared {
         // Drop the connection after an error, since it may be the cause. One with an open transaction must never be
         // reused.
         if is_ok && connection.is_autocommit() {
-            lock(&self.idle).push(connection);
+            self.idle.lock().push(connection);
         }
         Ok(result)
     }

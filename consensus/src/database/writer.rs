@@ -2,18 +2,18 @@
 
 use super::{DatabaseError, Halted, readers::release_memory};
 use crate::config::Storage;
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc,
     },
     time::{Duration, Instant},
 };
 use tokio::sync::oneshot;
-use waifud_common::mutex::lock;
 
 /// The most jobs in one transaction. With more, the saving in fsyncs is negligible and the first job waits too long.
 const GROUP: usize = 512;
@@ -163,7 +163,7 @@ impl Writer {
                 }
             }
             Execution::Inline(connection) => {
-                let mut slot = lock(connection);
+                let mut slot = connection.lock();
                 match (job, slot.as_mut()) {
                     (Job::Close(done), _) => {
                         *slot = None;
@@ -237,7 +237,7 @@ impl Shared {
     }
 
     fn busy_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        lock(&self.busy_since)
+        self.busy_since.lock()
     }
 
     fn exclusive(&self, connection: &mut Connection, work: Exclusive) {

@@ -5,9 +5,9 @@
 use super::Handle;
 use crate::raft::types::{Types, Vote};
 use openraft::{async_runtime::WatchReceiver, type_config::alias::InstantOf};
-use std::{sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// How often a waiting proposal checks for signs of life.
@@ -28,14 +28,14 @@ impl LastLeader {
     /// A leader with this vote sent entries or a heartbeat.
     pub(super) fn note(&self, vote: &Vote) {
         let activity = LeaderActivity { term: vote.leader_id.term, leader: vote.leader_id.node_id, at: Instant::now() };
-        let mut last = lock(&self.0);
+        let mut last = self.0.lock();
         if last.is_none_or(|last| last.term <= activity.term) {
             *last = Some(activity);
         }
     }
 
     fn last(&self) -> Option<LeaderActivity> {
-        *lock(&self.0)
+        *self.0.lock()
     }
 }
 

@@ -49,22 +49,17 @@ use openraft::{
     async_runtime::WatchReceiver,
     errors::{InitializeError, RaftError},
 };
+use parking_lot::Mutex;
 use pending::Pending;
 use rusqlite::TransactionBehavior;
-use std::{
-    collections::BTreeSet,
-    fmt, io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt, io, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::AbortHandle};
-use waifud_common::opaque::Opaque;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// A node's part in consensus. Clones refer to the same one.
 #[derive(Clone)]
 pub struct Handle {
-    inner: Opaque<Inner>,
+    inner: Arc<Inner>,
 }
 
 struct Inner {

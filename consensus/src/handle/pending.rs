@@ -9,12 +9,8 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
-use std::{
-    collections::HashMap,
-    future::Future,
-    sync::{Arc, Mutex, MutexGuard},
-};
-use waifud_common::mutex::lock;
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, future::Future, sync::Arc};
 use waifud_model::{
     command::{Actor, RequestKey},
     digest::Blake3,
@@ -60,7 +56,7 @@ impl Pending {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Id, Answer>> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 

@@ -30,15 +30,9 @@ use crate::{
 };
 use futures::future::BoxFuture;
 use openraft::{LogIdOptionExt, SnapshotPolicy, storage::RaftLogStorage};
-use std::{
-    fs, io,
-    os::unix::fs::PermissionsExt as _,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{fs, io, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc, time::Duration};
 use tokio::sync::watch;
-use waifud_common::opaque::Opaque;
 
 /// A learner that is at most this many entries behind counts as caught up. openraft's default is 5000.
 const LAG: u64 = 100;
@@ -128,7 +122,7 @@ impl Handle {
             lock: Mutex::new(Some(lock)),
             backing_up: tokio::sync::Mutex::default(),
         };
-        Ok(Self { inner: Opaque::new(inner) })
+        Ok(Self { inner: Arc::new(inner) })
     }
 }
 

@@ -192,7 +192,7 @@ mod tests {
     #[derive(Debug)]
     struct Silent;
 
-    #[waifud_macros::async_trait]
+    #[async_trait::async_trait]
     impl Transport for Silent {
         async fn call(&self, _: NodeId, _: RpcKind, _: Bytes, _: Duration) -> Result<Bytes, TransportError> {
             std::future::pending().await

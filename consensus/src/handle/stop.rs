@@ -5,7 +5,6 @@ use crate::raft::disk_stall;
 use openraft::async_runtime::WatchReceiver;
 use std::time::Duration;
 use tokio::task::AbortHandle;
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// A handover takes some ten milliseconds. If it does not succeed in this time, the other nodes elect a leader by
@@ -31,7 +30,7 @@ impl Handle {
         }
         self.inner.log.close().await;
         self.inner.state.close().await;
-        lock(&self.inner.lock).take();
+        self.inner.lock.lock().take();
     }
 
     /// The node that should lead next, if this node leads now.

@@ -19,16 +19,16 @@ use openraft::{
     entry::RaftEntry,
     storage::{IOFlushed, RaftLogStorage},
 };
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::Transaction;
 use std::{
     fmt::Debug,
     io,
     ops::{Bound, Range, RangeBounds},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
-use waifud_common::mutex::lock;
 
 /// A request to a follower has at least one entry and no more after this size. At 50 Mbit/s this takes a tenth of a
 /// second, which is within a heartbeat's time limit.
@@ -117,7 +117,7 @@ impl LogStore {
     }
 
     fn memory(&self) -> MutexGuard<'_, Cached> {
-        lock(&self.memory)
+        self.memory.lock()
     }
 
     fn end(&self) -> u64 {
@@ -255,7 +255,7 @@ impl RaftLogStorage<Types> for LogStore {
                 if result.is_ok()
                     && let Some(last) = last
                 {
-                    lock(&memory).tail.durable(&last);
+                    memory.lock().tail.durable(&last);
                 }
                 callback.io_completed(result.map_err(io_error));
             },

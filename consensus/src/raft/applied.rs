@@ -20,19 +20,20 @@ use crate::{
 };
 use futures::future::BoxFuture;
 use openraft::{EntryPayload, entry::RaftEntry};
+use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     io, mem,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_model::{command::Command, time::Timestamp};
 
 /// The pause between two wake-ups of the watchers: this much for each new entry, up to the maximum.
@@ -165,11 +166,11 @@ impl AppliedState {
 
     /// The last applied entry and the current membership.
     pub(crate) fn progress(&self) -> Progress {
-        lock(&self.shared.progress).clone()
+        self.shared.progress.lock().clone()
     }
 
     pub(crate) fn last_applied(&self) -> Option<LogId> {
-        lock(&self.shared.progress).last
+        self.shared.progress.lock().last
     }
 
     pub(crate) fn release_memory(&self) {
@@ -191,9 +192,9 @@ impl AppliedState {
             if db.is_autocommit() {
                 db.execute_batch("BEGIN IMMEDIATE").map_err(DatabaseError::sqlite("begin to apply entries"))?;
             }
-            let before = lock(&shared.progress).clone();
+            let before = shared.progress.lock().clone();
             let Batch { outcomes, progress, applied, is_routine } =
-                batch(db, &mut lock(&shared.apply_cache), &entries, before)?;
+                batch(db, &mut shared.apply_cache.lock(), &entries, before)?;
             if shared.is_burst.load(Ordering::SeqCst) {
                 shared.is_open.store(true, Ordering::SeqCst);
             } else {
@@ -306,7 +307,7 @@ impl Shared {
     }
 
     fn reload(&self, db: &Connection) -> Result<(), DatabaseError> {
-        *lock(&self.apply_cache) = ApplyCache::default();
+        *self.apply_cache.lock() = ApplyCache::default();
         let progress = progress(db)?;
         let applied = applied(db, &progress)?;
         self.moved(progress, applied, false);
@@ -318,7 +319,7 @@ impl Shared {
         if !is_routine {
             set_quietly(&self.setup, applied.index);
         }
-        *lock(&self.progress) = progress;
+        *self.progress.lock() = progress;
         self.reached.send_replace(applied.index);
     }
 }

@@ -15,13 +15,9 @@ use crate::transport::{RpcKind, Transport};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{Instant as _, async_runtime::WatchReceiver};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// After so many leases without an answer from a majority, bad luck is ruled out, even with 20 % packet loss or a
@@ -38,11 +34,11 @@ pub(crate) struct MajorityContact(Arc<Mutex<Option<Instant>>>);
 
 impl MajorityContact {
     pub(crate) fn last(&self) -> Option<Instant> {
-        *lock(&self.0)
+        *self.0.lock()
     }
 
     fn note(&self) {
-        *lock(&self.0) = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 }
 

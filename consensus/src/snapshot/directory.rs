@@ -6,17 +6,17 @@ use crate::{
     database::{DatabaseError, chain},
 };
 use nix::sys::statvfs::statvfs;
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use std::{
     fs,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 use waifud_common::files;
-use waifud_common::mutex::lock;
 use waifud_model::digest::Blake3;
 
 /// Suffix of complete, synced files. The file name is the digest of the content.
@@ -61,7 +61,7 @@ impl Snapshots {
     }
 
     pub(crate) fn current(&self) -> Option<SnapshotFile> {
-        lock(&self.shared.current).clone()
+        self.shared.current.lock().clone()
     }
 
     /// How many snapshots were built here, and how many were received, since the start.
@@ -106,7 +106,7 @@ impl Snapshots {
             files::rename(snapshot.path(), &path).map_err(DatabaseError::io("name a snapshot"))?;
             SnapshotFile::open(path, snapshot.digest())?
         };
-        let before = lock(&self.shared.current).replace(kept.clone());
+        let before = self.shared.current.lock().replace(kept.clone());
         if let Some(before) = before
             && before.path() != kept.path()
         {

@@ -1,12 +1,13 @@
 //! Drives the work that repeats, and remembers the last result of each kind.
 
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     error::Error,
     fmt::Debug,
     future::{pending, poll_fn},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::Poll,
     time::Duration,
 };
@@ -14,7 +15,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
 };
-use waifud_common::{causes::chain, clock::Clock, mutex::lock};
+use waifud_common::{causes::chain, clock::Clock};
 use waifud_model::time::Timestamp;
 
 pub type RoundError = Box<dyn Error + Send + Sync>;
@@ -77,7 +78,7 @@ impl Periodic {
     }
 
     pub fn last_rounds(&self) -> BTreeMap<&'static str, LastRound> {
-        lock(&self.last_rounds).clone()
+        self.last_rounds.lock().clone()
     }
 
     /// A pause of about `interval` that ends at the nearest step of a common grid, so that rounds wake the process together.
@@ -91,7 +92,7 @@ impl Periodic {
 
     /// Returns the number of failures in a row.
     fn record(&self, name: &'static str, error: Option<String>) -> u32 {
-        let mut all = lock(&self.last_rounds);
+        let mut all = self.last_rounds.lock();
         let last = all.entry(name).or_default();
         if let Some(error) = error.as_ref().filter(|_| error != last.error) {
             (self.log_failure)(name, error);

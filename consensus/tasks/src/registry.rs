@@ -1,14 +1,10 @@
 //! The tasks of this node: those that run, and those that ended in the last day.
 
 use crate::{End, Kind, Object, Outcome, Record};
-use std::{
-    collections::BTreeMap,
-    error::Error,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 use tokio::sync::watch;
-use waifud_common::{causes::chain, clock::Clock, mutex::lock};
+use waifud_common::{causes::chain, clock::Clock};
 use waifud_model::{change::VmChange, command::Actor, ids::TaskId, size::ByteSize, template::Progress};
 
 const KEPT_FOR: Duration = Duration::from_hours(24);
@@ -63,7 +59,7 @@ impl Tasks {
                 record.log.push((at, "waifud stopped before it recorded a result".to_owned()));
                 record.end = Some(End { at, outcome: Outcome::Interrupted });
             }
-            lock(&tasks.lists).finished.push(record);
+            tasks.lists.lock().finished.push(record);
         }
         tasks
     }
@@ -87,14 +83,14 @@ impl Tasks {
             paused_ms: None,
         };
         let cancelled = watch::Sender::new(false);
-        lock(&self.lists).running.insert(id, Running { record, cancelled: cancelled.clone(), undo: None });
+        self.lists.lock().running.insert(id, Running { record, cancelled: cancelled.clone(), undo: None });
         self.changes.send_replace(());
         Task(Arc::new(Handle { tasks: self.clone(), id, cancelled }))
     }
 
     /// The finished tasks, then the running ones.
     pub fn records(&self) -> Vec<Record> {
-        let mut lists = lock(&self.lists);
+        let mut lists = self.lists.lock();
         self.expire(&mut lists.finished);
         lists.finished.iter().chain(lists.running.values().map(|task| &task.record)).cloned().collect()
     }
@@ -105,23 +101,23 @@ impl Tasks {
     }
 
     pub fn is_running(&self, matches: impl Fn(&Record) -> bool) -> bool {
-        lock(&self.lists).running.values().any(|task| matches(&task.record))
+        self.lists.lock().running.values().any(|task| matches(&task.record))
     }
 
     /// Asks the matching tasks to end at their next safe point.
     pub fn cancel(&self, matches: impl Fn(&Record) -> bool) {
-        for task in lock(&self.lists).running.values().filter(|task| matches(&task.record)) {
+        for task in self.lists.lock().running.values().filter(|task| matches(&task.record)) {
             task.cancelled.send_replace(true);
         }
     }
 
     /// See [`Task::set_undo`].
     pub fn undo(&self, id: TaskId) -> Option<(Object, VmChange)> {
-        lock(&self.lists).running.get(&id).and_then(|task| Some((task.record.object.clone(), task.undo.clone()?)))
+        self.lists.lock().running.get(&id).and_then(|task| Some((task.record.object.clone(), task.undo.clone()?)))
     }
 
     fn end(&self, id: TaskId, outcome: Outcome) {
-        let mut lists = lock(&self.lists);
+        let mut lists = self.lists.lock();
         let Some(Running { record, .. }) = lists.running.remove(&id) else { return };
         lists.finished.push(Record { end: Some(End { at: self.clock.now(), outcome }), ..record });
         self.expire(&mut lists.finished);
@@ -198,7 +194,7 @@ impl Task {
 
     /// Ends it without a record, for work that repeats too often for the list and reports its failures otherwise.
     pub fn forget(&self) {
-        lock(&self.0.tasks.lists).running.remove(&self.0.id);
+        self.0.tasks.lists.lock().running.remove(&self.0.id);
         self.0.tasks.changes.send_replace(());
     }
 
@@ -209,7 +205,7 @@ impl Task {
     }
 
     fn update(&self, change: impl FnOnce(&mut Running)) {
-        if let Some(task) = lock(&self.0.tasks.lists).running.get_mut(&self.0.id) {
+        if let Some(task) = self.0.tasks.lists.lock().running.get_mut(&self.0.id) {
             change(task);
         }
     }

@@ -4,11 +4,13 @@ use crate::{
     commands::{add_node, id, init, join_token},
     latency::Latencies,
 };
+use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tempfile::TempDir;
@@ -20,7 +22,6 @@ use waifud_consensus::{
     Committed, Config, Handle, Liveness, Proposal, ProposeError, Role, RpcKind, SnapshotRule, Storage, Timing,
     Transport, TransportError, VoterRule,
 };
-use waifud_macros::async_trait;
 use waifud_model::{command::Actor, digest::Blake3, ids::NodeId, level, time::Timestamp};
 
 /// The time limit for all waits. In paused time it costs nothing.
@@ -62,7 +63,7 @@ struct Net(Arc<Mutex<Shared>>);
 impl Net {
     /// The receiving node, if this message arrives.
     fn reach(&self, from: NodeId, to: NodeId) -> Result<Option<Handle>, TransportError> {
-        let mut shared = self.0.lock().unwrap();
+        let mut shared = self.0.lock();
         if shared.cut.contains(&from) || shared.cut.contains(&to) || shared.deaf.contains(&to) {
             return Ok(None);
         }
@@ -81,7 +82,7 @@ impl Net {
 
     async fn knows(&self, judge: NodeId, other: NodeId) -> bool {
         let (handle, known, joined) = {
-            let shared = self.0.lock().unwrap();
+            let shared = self.0.lock();
             let Some(handle) = shared.nodes.get(&judge).cloned() else { return true };
             (handle, shared.tables.get(&judge).cloned(), shared.joined.get(&other).copied())
         };
@@ -91,7 +92,7 @@ impl Net {
             None => {
                 let nodes = handle.read(|view| view.nodes()).await.unwrap_or_default();
                 let table: BTreeSet<_> = nodes.into_iter().map(|node| node.id).collect();
-                self.0.lock().unwrap().tables.insert(judge, (index, table.clone()));
+                self.0.lock().tables.insert(judge, (index, table.clone()));
                 table
             }
         };
@@ -233,7 +234,7 @@ impl Cluster {
         let (sender, receiver) = watch::channel(Liveness::default());
         let line = self.latencies.add_latency(id(n), Line { from: id(n), net: self.net.clone() });
         let handle = Handle::start(config, line, receiver).await.unwrap();
-        self.net.0.lock().unwrap().nodes.insert(id(n), handle.clone());
+        self.net.0.lock().nodes.insert(id(n), handle.clone());
         self.handles.insert(n, handle);
         self.liveness.insert(n, sender);
         self.dead.remove(&id(n));
@@ -255,7 +256,7 @@ impl Cluster {
         self.start(n).await;
         let at = self.leader().await;
         let joined = self.propose(at, add_node(n)).await.unwrap().index;
-        self.net.0.lock().unwrap().joined.insert(id(n), joined);
+        self.net.0.lock().joined.insert(id(n), joined);
         self.until(n, "membership", |status| status.applied > 0).await;
     }
 
@@ -273,30 +274,30 @@ impl Cluster {
     }
 
     fn take(&mut self, n: u64) -> Handle {
-        self.net.0.lock().unwrap().nodes.remove(&id(n));
+        self.net.0.lock().nodes.remove(&id(n));
         self.liveness.remove(&n);
         self.handles.remove(&n).unwrap()
     }
 
     /// Disconnects a node in both directions.
     pub(crate) fn cut(&self, n: u64) {
-        self.net.0.lock().unwrap().cut.insert(id(n));
+        self.net.0.lock().cut.insert(id(n));
     }
 
     /// Blocks messages to a node, but not from it.
     pub(crate) fn drop_incoming(&self, n: u64) {
-        self.net.0.lock().unwrap().deaf.insert(id(n));
+        self.net.0.lock().deaf.insert(id(n));
     }
 
     pub(crate) fn reconnect(&self, n: u64) {
-        let mut shared = self.net.0.lock().unwrap();
+        let mut shared = self.net.0.lock();
         shared.cut.remove(&id(n));
         shared.deaf.remove(&id(n));
     }
 
     /// Loses this many of 1000 messages.
     pub(crate) fn lose(&self, permille: u64) {
-        self.net.0.lock().unwrap().loss = permille;
+        self.net.0.lock().loss = permille;
     }
 
     /// Makes gossip consider a node dead.
@@ -366,7 +367,7 @@ impl Cluster {
     pub(crate) async fn leader(&self) -> u64 {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let cut = self.net.0.lock().unwrap().cut.clone();
+            let cut = self.net.0.lock().cut.clone();
             let mut seen = BTreeSet::new();
             for (n, handle) in self.handles.iter().filter(|(n, _)| !cut.contains(&id(**n))) {
                 let status = handle.status().borrow().clone();

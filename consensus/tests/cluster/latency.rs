@@ -1,15 +1,11 @@
 //! Simulates connections with long round trips, and peers with slow disks.
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use waifud_consensus::{RpcKind, Transport, TransportError};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// Heartbeats are smaller than this; messages with a command are larger.
@@ -21,11 +17,11 @@ pub(crate) struct Latencies(Arc<Mutex<BTreeMap<NodeId, Duration>>>, Arc<Mutex<BT
 
 impl Latencies {
     pub(crate) fn set(&self, node: NodeId, way: Duration) {
-        self.0.lock().unwrap().insert(node, way);
+        self.0.lock().insert(node, way);
     }
 
     pub(crate) fn slow_down_disk(&self, node: NodeId, write: Duration) {
-        self.1.lock().unwrap().insert(node, write);
+        self.1.lock().insert(node, write);
     }
 
     /// Adds the delays to the connection `line` of node `from`. Later changes of the delays apply too.
@@ -44,7 +40,7 @@ pub(crate) struct Delayed<T> {
 impl<T> Delayed<T> {
     async fn travel(&self, to: NodeId) {
         let way: Duration = {
-            let latencies = self.latencies.0.lock().unwrap();
+            let latencies = self.latencies.0.lock();
             [self.from, to].iter().filter_map(|node| latencies.get(node)).sum()
         };
         if !way.is_zero() {
@@ -60,7 +56,7 @@ impl<T: Transport> Transport for Delayed<T> {
             self.travel(to).await;
             let writes = kind == RpcKind::AppendEntries && body.len() > HEARTBEAT_MAX;
             let answer = self.line.call(to, kind, body, within).await;
-            let disk = self.latencies.1.lock().unwrap().get(&to).copied().filter(|_| writes);
+            let disk = self.latencies.1.lock().get(&to).copied().filter(|_| writes);
             if let Some(disk) = disk {
                 sleep(disk).await;
             }

@@ -102,7 +102,7 @@ async fn older_state_is_restored_from_the_log() {
 #[derive(Debug)]
 struct Nowhere;
 
-#[waifud_macros::async_trait]
+#[async_trait::async_trait]
 impl Transport for Nowhere {
     async fn call(
         &self,

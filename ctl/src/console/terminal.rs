@@ -3,14 +3,13 @@
 //! The terminal is restored on drop, and after a panic before its message is printed. The session turns signals into a normal end.
 //! Modes that the guest may have turned on (alternate screen, mouse, hidden cursor) are turned off.
 
+use parking_lot::Mutex;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::{
     io::{self, Write as _},
     panic,
-    sync::Mutex,
 };
 use waifud_api::console::Size;
-use waifud_common::mutex::lock;
 
 /// The original settings. A process has only one terminal.
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
@@ -35,7 +34,7 @@ impl Raw {
             restore();
             hook(info);
         }));
-        *lock(&BEFORE) = Some(before);
+        *BEFORE.lock() = Some(before);
         tcsetattr(&stdin, OptionalActions::Drain, &raw)?;
         Ok(Self(()))
     }
@@ -49,7 +48,7 @@ impl Drop for Raw {
 
 /// Restores the terminal, unless that has already been done.
 fn restore() {
-    let before = lock(&BEFORE).take();
+    let before = BEFORE.lock().take();
     if let Some(before) = before {
         // Fails only if the terminal no longer exists.
         let _ = io::stdout().lock().write_all(SANE).and_then(|()| io::stdout().lock().flush());

@@ -4,10 +4,8 @@ use super::*;
 use http::{Request, Response, StatusCode};
 use http_body_util::Empty;
 use hyper::body::Incoming;
-use std::{
-    convert::Infallible,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{convert::Infallible, sync::Arc};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpStream, UnixListener},
@@ -19,7 +17,7 @@ async fn node(listener: UnixListener, asked: Arc<Mutex<Vec<http::HeaderMap>>>) {
     while let Ok((stream, _)) = listener.accept().await {
         let asked = Arc::clone(&asked);
         let service = service_fn(move |mut request: Request<Incoming>| {
-            asked.lock().unwrap().push(request.headers().clone());
+            asked.lock().push(request.headers().clone());
             let upgraded = hyper::upgrade::on(&mut request);
             tokio::spawn(async move {
                 let mut line = TokioIo::new(upgraded.await.unwrap());
@@ -73,7 +71,7 @@ async fn websocket_is_forwarded_until_the_node_closes_it() {
     let mut heard = String::new();
     browser.read_to_string(&mut heard).await.unwrap();
     assert_eq!(heard, "HELLO", "forwarded in both directions, and closed by the node");
-    let headers = asked.lock().unwrap().remove(0);
+    let headers = asked.lock().remove(0);
     assert_eq!(
         (&headers["sec-websocket-key"], &headers["upgrade"]),
         (&"key".parse().unwrap(), &"websocket".parse().unwrap())
@@ -85,5 +83,5 @@ async fn websocket_is_forwarded_until_the_node_closes_it() {
     let mut answer = String::new();
     stranger.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
-    assert!(asked.lock().unwrap().is_empty(), "refused requests are not forwarded");
+    assert!(asked.lock().is_empty(), "refused requests are not forwarded");
 }

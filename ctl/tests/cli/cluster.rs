@@ -2,12 +2,9 @@
 
 use crate::fake::{Ended, Fake, Reply, ok, problem, refuse, vm};
 use http::{Method, request::Parts};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeMap,
-    fs,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, fs, sync::Arc};
 use tempfile::TempDir;
 use waifud_api::{
     firewall::{NetRule, NetRulesChange},
@@ -36,8 +33,8 @@ pub(crate) struct Kept {
 pub(crate) struct Cluster(Arc<Mutex<Kept>>);
 
 impl Cluster {
-    pub(crate) fn kept(&self) -> std::sync::MutexGuard<'_, Kept> {
-        self.0.lock().unwrap()
+    pub(crate) fn kept(&self) -> parking_lot::MutexGuard<'_, Kept> {
+        self.0.lock()
     }
 
     pub(crate) fn serve(&self) -> Fake {

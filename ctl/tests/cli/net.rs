@@ -4,13 +4,14 @@ use crate::fake::{Fake, ok, refuse};
 use expect_test::expect;
 use http::Response;
 use http_body_util::Full;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     fs,
     io::Write as _,
     os::unix::fs::PermissionsExt as _,
     process::{Command, Stdio},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use waifud_api::problem::ProblemCode;
 
@@ -41,7 +42,7 @@ fn cluster() -> (Fake, Arc<Mutex<Vec<Value>>>) {
         "POST /api/v1/net/peers" => {
             let request: Value = serde_json::from_slice(body).unwrap();
             let reply = ok(peer(&request["name"], &request["key"]));
-            kept.lock().unwrap().push(request);
+            kept.lock().push(request);
             reply
         }
         "DELETE /api/v1/net/peers/laptop" => Response::builder().status(204).body(Full::default()).unwrap(),
@@ -83,7 +84,7 @@ async fn private_key_stays_in_the_configuration() {
         laptop is added: 10.77.255.1
     "#]]
     .assert_eq(&ended.err);
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert!(!requests[0].to_string().contains(&private));
     assert_eq!(requests[0]["key"], wg_pubkey(&private));
     wg_quick_takes(&ended.out);
@@ -115,7 +116,7 @@ async fn peer_with_own_key_gets_a_placeholder() {
     let (fake, requests) = cluster();
     let ended = fake.run(&["net", "peer", "add", "router", "--key", KEY]).await;
     assert_eq!(ended.code, 0, "{}", ended.err);
-    assert_eq!(requests.lock().unwrap()[0], json!({ "name": "router", "key": KEY }));
+    assert_eq!(requests.lock()[0], json!({ "name": "router", "key": KEY }));
     assert!(ended.out.starts_with("[Interface]\n# Put your private key here:\n# PrivateKey = ...\n"), "{}", ended.out);
 }
 
@@ -130,7 +131,7 @@ async fn output_file_is_new_and_private() {
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(fs::read_to_string(&path).unwrap().contains("PrivateKey = "));
     let again = fake.run(&args).await;
-    assert_eq!((again.code, requests.lock().unwrap().len()), (1, 1), "no peer is added if its key cannot be written");
+    assert_eq!((again.code, requests.lock().len()), (1, 1), "no peer is added if its key cannot be written");
 
     let refusing = Fake::serve(|line, _| match line {
         "GET /api/v1/net" => ok(net()),

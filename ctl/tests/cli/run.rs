@@ -2,12 +2,13 @@
 
 use crate::fake::{DEADLINE, Ended, Fake, Reply, created, ok, refuse, vm};
 use http_body_util::Full;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     os::unix::fs::PermissionsExt as _,
     process::Stdio,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
@@ -84,7 +85,7 @@ async fn defaults_yield_to_the_limits_of_the_token() {
     let seen = Arc::clone(&requests);
     let fake = cluster(move |line, body| {
         if line == CREATE {
-            seen.lock().unwrap().push(format!("{} {} {}", body["labels"], body["outside"], body["expires"]));
+            seen.lock().push(format!("{} {} {}", body["labels"], body["outside"], body["expires"]));
             return Some(refuse(ProblemCode::NotAllowed));
         }
         let session = json!({ "name": "ci", "role": "operator", "scope": { "job": "ci" }, "cookie": false,
@@ -95,7 +96,7 @@ async fn defaults_yield_to_the_limits_of_the_token() {
         assert_eq!(run(&fake, options).await.code, 9);
     }
     let expected = [r#"{"job":"ci"} "internet" "45m""#, r#"{"job":"ci"} "internet" "1h""#, r#"{"job":"ci"} null "1d""#];
-    assert_eq!(*requests.lock().unwrap(), expected);
+    assert_eq!(*requests.lock(), expected);
 }
 
 #[tokio::test]
@@ -203,7 +204,7 @@ async fn expiry_is_extended_while_the_job_runs() {
     let extension = Arc::new(Mutex::new(None));
     let seen = Arc::clone(&extension);
     let fake = cluster(move |line, body| {
-        let mut seen = seen.lock().unwrap();
+        let mut seen = seen.lock();
         if line == format!("PATCH {BY_ID}") {
             *seen = Some(body["expires"].clone());
         }
@@ -223,7 +224,7 @@ async fn expiry_is_extended_while_the_job_runs() {
     });
     let ended = run(&fake, "").await;
     assert!(ended.code == 3 && has_deleted(&fake) && !ended.err.contains("has expired"), "{ended:?}");
-    assert_eq!(*extension.lock().unwrap(), Some(json!("75m")));
+    assert_eq!(*extension.lock(), Some(json!("75m")));
 }
 
 #[tokio::test]

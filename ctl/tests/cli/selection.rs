@@ -2,11 +2,9 @@
 
 use crate::fake::{Fake, created, ended, ok, problem, refuse, vm};
 use expect_test::expect;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 use waifud_api::problem::{Problem, ProblemCode};
 
 /// A public key.
@@ -17,7 +15,7 @@ fn cluster(names: &[&str]) -> Fake {
     let vms: BTreeMap<_, _> = names.iter().map(|name| ((*name).to_owned(), vm(name, "running"))).collect();
     let vms = Arc::new(Mutex::new(vms));
     Fake::serve_whole(move |head, body| {
-        let mut vms = vms.lock().unwrap();
+        let mut vms = vms.lock();
         let path = head.uri.path().trim_start_matches("/api/v1/");
         if path == "vms" {
             return ok(vms.values().cloned().collect());

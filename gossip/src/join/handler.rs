@@ -11,13 +11,13 @@ use crate::{
     identity::{Ca, NodePublicKey},
     table::PeerTable,
 };
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
 use tokio::time::timeout;
-use waifud_macros::async_trait;
 use waifud_model::{
     digest::Fingerprint,
     ids::{NodeId, TokenId},

@@ -1,11 +1,8 @@
 //! Observations as keys and values: those that this node publishes, and snapshots of those of all nodes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Notify;
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Longest key, in bytes. A VM's is 39 bytes long, an image's 70.
@@ -41,7 +38,7 @@ pub(super) struct Published {
 
 impl Published {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        lock(&self.values)
+        self.values.lock()
     }
 
     /// Returns whether the value is new.

@@ -19,13 +19,9 @@ use chitchat::{
     ChitchatId, ChitchatMessage,
     transport::{Socket, Transport},
 };
-use std::{
-    collections::BTreeSet,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 use tokio::sync::mpsc;
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Messages that wait for chitchat: two rounds with a hundred peers. Further ones are dropped.
@@ -100,7 +96,7 @@ impl MemberSocket {
     fn understand(&self, from: NodeId, bytes: &[u8]) -> Option<Result<(SocketAddr, ChitchatMessage), WireError>> {
         let table = self.table.borrow();
         let addr = table.get(&from)?.addr;
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         shared.unanswered.remove(&from);
         Some(wire::decode(bytes, |id| is_welcome(&table, &shared.known, id)).map(|message| (addr, message)))
     }

@@ -21,18 +21,13 @@ use crate::{peers::Peers, table::PeerTableWatch};
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, KeyChangeEvent, NodeState,
 };
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, MissedTickBehavior, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// How long chitchat remembers dead nodes. They stay in messages for half of this time. Observations of dead members
@@ -214,7 +209,7 @@ impl Watcher {
         let (members, scale) = (self.outputs.members.borrow().clone(), self.scale());
         let failures = self.peers.failures().borrow().clone();
         let round = {
-            let unanswered = &mut lock(&self.shared).unanswered;
+            let unanswered = &mut self.shared.lock().unanswered;
             // A failed dial stays an error until another one succeeds, so these members are sought too.
             for node in failures.keys() {
                 unanswered.entry(*node).or_insert(pace::patience(&members));
@@ -246,7 +241,7 @@ impl Watcher {
 
     fn tell_neighbours(&self, chitchat: &ChitchatHandle) {
         let members = self.outputs.members.borrow().clone();
-        let neighbours = pace::neighbours(self.peers.me(), &members, &lock(&self.shared).unanswered);
+        let neighbours = pace::neighbours(self.peers.me(), &members, &self.shared.lock().unanswered);
         contact(chitchat, &members, &neighbours);
     }
 
@@ -276,7 +271,7 @@ impl Watcher {
         let members =
             liveness::changed(&before, &table, |node| newest.get(&node).is_some_and(|((alive, _), _)| *alive));
 
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         if !shared.known.iter().eq(states.keys()) {
             shared.known = states.keys().cloned().collect();
         }

@@ -4,10 +4,8 @@
 //! valid for a limited time, so that a node that was removed in the meantime does not stay admitted.
 
 use crate::table::PeerTable;
-use std::{
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How long an introduction is valid: long enough to copy the whole state over a slow connection.
@@ -19,12 +17,12 @@ pub(super) struct Introduced(RwLock<Option<(Instant, PeerTable)>>);
 
 impl Introduced {
     pub(super) fn set(&self, members: PeerTable, now: Instant) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some((now + VALID, members));
+        *self.0.write() = Some((now + VALID, members));
     }
 
     /// `table` with the introduced members that are missing in it.
     pub(super) fn complete(&self, table: Arc<PeerTable>, now: Instant) -> Arc<PeerTable> {
-        let introduced = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let introduced = self.0.read();
         let Some((_, members)) = introduced.as_ref().filter(|(end, _)| now < *end) else { return table };
         if members.keys().all(|id| table.contains_key(id)) {
             return table;

@@ -24,17 +24,12 @@ pub(super) use book::canonical;
 use super::{error::PeerError, protocol::CloseCode};
 use crate::{addresses::ObservedAddresses, table::PeerTable};
 use book::AddressBook;
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Most connections to one peer. Two are normal if both sides dial at once. There are more only if a peer does not
@@ -82,7 +77,7 @@ pub(super) enum Next {
 
 impl Links {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
-        lock(&self.links)
+        self.links.lock()
     }
 
     pub(super) fn next(&self, node: NodeId, now: Instant) -> Next {

@@ -55,13 +55,14 @@ use crate::{
 use bytes::Bytes;
 use link::Links;
 use members::Members;
+use parking_lot::RwLock;
 use protocol::CloseCode;
 use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -156,12 +157,12 @@ impl Peers {
     /// endpoint, and all others on that of the caller, if it has one.
     pub fn register(&self, protocol: Protocol, service: Arc<dyn Service>) {
         let runtime = Handle::try_current().ok().filter(|_| protocol != Protocol::Raft);
-        self.inner.services.write().unwrap_or_else(PoisonError::into_inner).insert(protocol, (service, runtime));
+        self.inner.services.write().insert(protocol, (service, runtime));
     }
 
     /// Allows machines to join through this node from now on.
     pub fn accept_joins(&self, handler: Arc<dyn JoinHandler>) {
-        *self.inner.handler.write().unwrap_or_else(PoisonError::into_inner) = Some(handler);
+        *self.inner.handler.write() = Some(handler);
     }
 
     /// Opens a stream to a member. There may still be a connection to a peer that has just died, so callers should
@@ -308,7 +309,7 @@ impl Peers {
     }
 
     pub(crate) fn direct_gossip(&self, inbox: GossipInbox) {
-        *self.inner.gossip.write().unwrap_or_else(PoisonError::into_inner) = Some(inbox);
+        *self.inner.gossip.write() = Some(inbox);
     }
 
     /// The cluster's id, from the certificate.
@@ -363,15 +364,15 @@ impl Inner {
     }
 
     fn service(&self, protocol: Protocol) -> Option<Registered> {
-        self.services.read().unwrap_or_else(PoisonError::into_inner).get(&protocol).cloned()
+        self.services.read().get(&protocol).cloned()
     }
 
     fn gossip(&self) -> Option<GossipInbox> {
-        self.gossip.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.gossip.read().clone()
     }
 
     fn handler(&self) -> Option<Arc<dyn JoinHandler>> {
-        self.handler.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.handler.read().clone()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Constants of the wire protocol: ALPN names, the first byte of each stream, and the codes for closing connections
 //! and streams.
 
+use async_trait::async_trait;
 use quinn::VarInt;
 use std::{
     io,
@@ -12,7 +13,6 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::io::AsyncWrite;
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 pub(crate) const MEMBER_ALPN: &[u8] = b"waifud/1";

@@ -7,14 +7,13 @@
 
 use super::{admission::Refusal, link::canonical, protocol::Protocol};
 use crate::identity::RunId;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::time::timeout;
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// How long the first machine may take to answer. The second one waits for this, so it is shorter than the time limit
@@ -45,7 +44,7 @@ enum Verdict {
 
 impl DaemonRuns {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, KnownRuns>> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     /// Records that the run `run_id` of `node` has opened `connection`. Fails if another machine with the same identity is

@@ -1,6 +1,7 @@
 //! The endpoint's UDP socket. It keeps announcements from QUIC, and sends in larger batches.
 
 use super::{batches::Batch, link::announce::Inbox};
+use parking_lot::Mutex;
 use quinn::{
     AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller,
     udp::{RecvMeta, Transmit},
@@ -9,10 +10,9 @@ use std::{
     io::{self, IoSliceMut},
     net::{SocketAddr, UdpSocket},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
-use waifud_common::mutex::lock;
 
 #[derive(Debug)]
 pub(super) struct Socket {
@@ -30,11 +30,11 @@ impl Socket {
     /// Polls one of quinn's tasks, and sends what it has added to the batch. A connection fills half a batch in one turn.
     pub(super) fn drive(&self, mut task: impl FnMut() -> Poll<()>) -> Poll<()> {
         let mut polled = task();
-        if polled.is_pending() && lock(&self.batch).wants_more() {
+        if polled.is_pending() && self.batch.lock().wants_more() {
             polled = task();
         }
         // A full socket is tried again after the next acknowledgement or timer, and QUIC repeats what is lost.
-        if let Err(error) = lock(&self.batch).flush(|transmit| self.inner.try_send(transmit)) {
+        if let Err(error) = self.batch.lock().flush(|transmit| self.inner.try_send(transmit)) {
             tracing::trace!(%error, "could not send a batch of packets");
         }
         polled
@@ -47,7 +47,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        lock(&self.batch).add(transmit, |transmit| self.inner.try_send(transmit))
+        self.batch.lock().add(transmit, |transmit| self.inner.try_send(transmit))
     }
 
     fn poll_recv(

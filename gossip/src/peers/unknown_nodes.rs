@@ -7,14 +7,9 @@
 
 use super::admission::Refusal;
 use crate::table::PeerTable;
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
-use waifud_common::mutex::lock;
 use waifud_model::{digest::Fingerprint, ids::NodeId};
 
 /// Most recorded nodes. Fewer nodes than this join while one is off, but a former member could invent any number.
@@ -59,7 +54,7 @@ impl Refused {
             true
         });
         let known = self.0.borrow().clone();
-        let mut times = lock(&self.1);
+        let mut times = self.1.lock();
         times.insert(*node, Instant::now());
         times.retain(|node, _| known.contains_key(node));
     }
@@ -67,7 +62,7 @@ impl Refused {
     /// The addresses of the nodes that are not in `table`, and still try to connect.
     pub(super) fn recent(&self, table: &PeerTable) -> Vec<SocketAddr> {
         let known = self.0.borrow().clone();
-        let times = lock(&self.1);
+        let times = self.1.lock();
         let recent = times.iter().filter(|(node, at)| !table.contains_key(node) && at.elapsed() < RECENT);
         recent.filter_map(|(node, _)| Some(known.get(node)?.addr)).collect()
     }

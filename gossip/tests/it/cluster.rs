@@ -1,5 +1,6 @@
 //! Test clusters: a CA, a shared table, and nodes that can be killed and restarted.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,6 @@ use waifud_gossip::{
     membership::{Gossip, GossipConfig},
     peers::{PeerError, PeerStream, Peers, Protocol, Service},
 };
-use waifud_macros::async_trait;
 use waifud_model::ids::{ClusterId, NodeId};
 
 /// The time limit for everything in these tests, even on a busy machine.

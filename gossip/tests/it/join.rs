@@ -1,11 +1,9 @@
 //! Tests of joining with valid and invalid tokens.
 
 use crate::cluster::{Cluster, DEADLINE, Node, any_port, echo_of, id};
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use tokio::time::timeout;
 use waifud_gossip::{
     Peer, PeerTable,
@@ -15,7 +13,6 @@ use waifud_gossip::{
         Prepared, SECRET_LEN, redeem, token_key,
     },
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     digest::{Fingerprint, Sha256},
     ids::{ClusterId, NodeId, TokenId},
@@ -68,13 +65,13 @@ impl TestHandler {
     }
 
     fn mint(&self) -> NodeId {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.next += 1;
         id(state.next)
     }
 
     fn commit(&self, node: NodeId, applicant: &Applicant) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.uses_left -= 1;
         state.commits.push(applicant.clone());
         let peer = Peer { name: applicant.name.clone(), addr: applicant.advertise, fingerprint: applicant.fingerprint };
@@ -84,7 +81,7 @@ impl TestHandler {
     }
 
     fn commits(&self) -> usize {
-        self.state.lock().unwrap().commits.len()
+        self.state.lock().commits.len()
     }
 }
 
@@ -100,7 +97,7 @@ impl JoinHandler for TestHandler {
             return Ok(Prepared { node, ca });
         }
         {
-            let state = self.state.lock().unwrap();
+            let state = self.state.lock();
             if state.expired {
                 return Err(JoinRefusal::Expired);
             }
@@ -113,7 +110,7 @@ impl JoinHandler for TestHandler {
 
     async fn admit(&self, _token: TokenId, node: NodeId, applicant: &Applicant) -> Result<Admission, JoinRefusal> {
         let (quorum, race) = {
-            let state = self.state.lock().unwrap();
+            let state = self.state.lock();
             (state.quorum, state.race)
         };
         if !quorum {
@@ -129,7 +126,7 @@ impl JoinHandler for TestHandler {
                 node
             }
         };
-        let lose = std::mem::take(&mut self.state.lock().unwrap().lose_answer);
+        let lose = std::mem::take(&mut self.state.lock().lose_answer);
         if lose {
             return Err(JoinRefusal::Unavailable("the answer was lost".into()));
         }
@@ -230,7 +227,7 @@ fn expired_and_used_up_tokens_are_refused() {
     let token = token(&cluster, vec![one.addr]);
     let error = join(&one, &token, &NodeKey::generate().unwrap()).unwrap_err();
     assert!(matches!(error, JoinError::Refused { refusal: JoinRefusal::UsedUp, .. }), "{error}");
-    handler.state.lock().unwrap().expired = true;
+    handler.state.lock().expired = true;
     let error = join(&one, &token, &NodeKey::generate().unwrap()).unwrap_err();
     assert!(matches!(error, JoinError::Refused { refusal: JoinRefusal::Expired, .. }), "{error}");
     assert!(error.to_string().contains("waifuctl cluster token create"), "{error}");
@@ -241,12 +238,12 @@ fn failed_join_can_be_repeated() {
     let cluster = Cluster::new();
     let one = cluster.member(1);
     let handler = TestHandler::open(&cluster, &one, 1);
-    handler.state.lock().unwrap().quorum = false;
+    handler.state.lock().quorum = false;
     let (token, key) = (token(&cluster, vec![one.addr]), NodeKey::generate().unwrap());
     let attempts = failed_attempts(join(&one, &token, &key).unwrap_err());
     assert!(matches!(attempts[&one.addr], AttemptError::Refused(JoinRefusal::Unavailable(_))));
     assert_eq!((handler.commits(), cluster.table.borrow().len()), (0, 1));
-    handler.state.lock().unwrap().quorum = true;
+    handler.state.lock().quorum = true;
     join(&one, &token, &key).unwrap();
     assert_eq!((handler.commits(), cluster.table.borrow().len()), (1, 2));
 }
@@ -256,7 +253,7 @@ fn join_with_lost_answer_can_be_repeated() {
     let cluster = Cluster::new();
     let one = cluster.member(1);
     let handler = TestHandler::open(&cluster, &one, 1);
-    handler.state.lock().unwrap().lose_answer = true;
+    handler.state.lock().lose_answer = true;
     let (token, key) = (token(&cluster, vec![one.addr]), NodeKey::generate().unwrap());
     failed_attempts(join(&one, &token, &key).unwrap_err());
     assert_eq!(handler.commits(), 1);
@@ -273,7 +270,7 @@ fn simultaneous_joins_give_one_id() {
     let cluster = Cluster::new();
     let one = cluster.member(1);
     let handler = TestHandler::open(&cluster, &one, 1);
-    handler.state.lock().unwrap().race = true;
+    handler.state.lock().race = true;
     let key = NodeKey::generate().unwrap();
     let joined = join(&one, &token(&cluster, vec![one.addr]), &key).unwrap();
     assert_eq!(handler.commits(), 1);

@@ -1,11 +1,13 @@
 //! Tests of connections between members: calls, simultaneous dials, dead peers, restarts, new certificates.
 
 use crate::cluster::{Cluster, DEADLINE, Node, any_port, echo_of, eventually, id, members};
+use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     net::{SocketAddr, UdpSocket},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, SystemTime},
@@ -16,7 +18,6 @@ use waifud_gossip::{
     identity::{Ca, Identity, NodeKey},
     peers::{Acceptance, DIAL_TIMEOUT, PeerError, PeerStream, Protocol, RequestSender, Service},
 };
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 #[test]
@@ -241,7 +242,7 @@ struct RequestLog(Mutex<Vec<Vec<u8>>>);
 impl Service for RequestLog {
     async fn serve(&self, _: NodeId, mut stream: PeerStream) {
         let Ok(request) = stream.recv.read_to_end(100).await else { return };
-        self.0.lock().unwrap().push(request);
+        self.0.lock().push(request);
         let _ = stream.send.write_all(b"done").await;
     }
 }
@@ -273,7 +274,7 @@ fn abandoned_request_is_not_carried_out_later() {
     for _ in 0..10 {
         call(b"later", DEADLINE).unwrap();
     }
-    let asked = request_log.0.lock().unwrap();
+    let asked = request_log.0.lock();
     assert_eq!((asked[0].as_slice(), asked.len()), (&b"first"[..], 11));
     assert!(asked[1..].iter().all(|word| word == b"later"), "{asked:?}");
 }

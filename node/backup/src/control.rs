@@ -1,15 +1,14 @@
 //! What a running operation shares with its caller: progress, a rate limit and cancellation.
 
+use parking_lot::Mutex;
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     thread,
     time::{Duration, Instant},
 };
-
-use waifud_common::mutex::lock;
 
 use crate::{BackupError, Result};
 
@@ -94,13 +93,13 @@ impl Control {
     }
 
     pub(crate) fn set_lock_expiry(&self, expires: Option<Instant>) {
-        *lock(&self.shared.lock_expires) = expires;
+        *self.shared.lock_expires.lock() = expires;
     }
 
     /// How much longer a failed request may be repeated, at most until `end`; none if only the short retries apply.
     pub(crate) fn patience_left(&self, end: Instant) -> Option<Duration> {
         // A write or a deletion that was begun under a lock must not arrive after others take that lock for stale.
-        let end = lock(&self.shared.lock_expires).map_or(end, |expires| expires.min(end));
+        let end = self.shared.lock_expires.lock().map_or(end, |expires| expires.min(end));
         end.checked_duration_since(Instant::now()).filter(|_| self.is_patient && self.shared.answered.load(Relaxed))
     }
 
@@ -118,7 +117,7 @@ impl Control {
         let Some(rate) = self.shared.rate else { return self.check() };
         let now = Instant::now();
         let turn = {
-            let mut used_until = lock(&self.shared.used_until);
+            let mut used_until = self.shared.used_until.lock();
             let turn = used_until.map_or(now, |until| until.max(now));
             *used_until = Some(turn + Duration::from_secs_f64(bytes as f64 / rate as f64));
             turn

@@ -1,11 +1,7 @@
 //! One backup target in memory, for simulations.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
-
-use waifud_common::mutex::lock;
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     Access, AnyRepository, BackupError, CORRECTED, Control, GuestFiles, NewBackup, NewFile, Pruned, Repositories,
@@ -36,30 +32,30 @@ struct State {
 
 impl FakeTarget {
     pub fn set_away(&self, is_away: bool) {
-        lock(&self.0).is_away = is_away;
+        self.0.lock().is_away = is_away;
     }
 
     pub fn set_full(&self, is_full: bool) {
-        lock(&self.0).is_full = is_full;
+        self.0.lock().is_full = is_full;
     }
 
     /// The files of a backup, also while the target is away.
     pub fn contents(&self, id: &str) -> Option<BTreeMap<String, Parts>> {
-        lock(&self.0).backups.get(id).map(|(_, files)| files.clone())
+        self.0.lock().backups.get(id).map(|(_, files)| files.clone())
     }
 
     /// How many parts were taken from earlier backups.
     pub fn skipped(&self) -> u64 {
-        lock(&self.0).skipped
+        self.0.lock().skipped
     }
 
     /// Whether a backup has the tag [`CORRECTED`].
     pub fn has_corrected(&self) -> bool {
-        lock(&self.0).backups.values().any(|(stored, _)| stored.tags.iter().any(|tag| tag == CORRECTED))
+        self.0.lock().backups.values().any(|(stored, _)| stored.tags.iter().any(|tag| tag == CORRECTED))
     }
 
     fn reach(&self) -> Result<MutexGuard<'_, State>> {
-        Some(lock(&self.0)).filter(|state| !state.is_away).ok_or(BackupError::Unreachable("injected: away".to_owned()))
+        Some(self.0.lock()).filter(|state| !state.is_away).ok_or(BackupError::Unreachable("injected: away".to_owned()))
     }
 
     fn file(&self, id: &str, name: &str) -> Result<Option<Parts>> {

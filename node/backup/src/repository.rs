@@ -1,13 +1,9 @@
 //! An open repository: its identity, its list of backups, and its small encrypted files.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
-use waifud_common::mutex::lock;
 
 use crate::{
     Access, BackupError, Control, Result,
@@ -134,7 +130,7 @@ impl Repository {
         let control = Control::default();
         self.check_identity(&control)?;
         let ids = self.ids(Kind::Snapshot, &control)?;
-        let mut listed = lock(&self.0.listed).clone();
+        let mut listed = self.0.listed.lock().clone();
         listed.retain(|id, _| ids.binary_search(id).is_ok());
         let new: Vec<Id> = ids.into_iter().filter(|id| !listed.contains_key(id)).collect();
         self.load_each(Kind::Snapshot, &new, &control, |id, snapshot: Option<Snapshot>| {
@@ -143,7 +139,7 @@ impl Repository {
         })?;
         let mut backups: Vec<Stored> = listed.values().flatten().cloned().collect();
         backups.sort_by_key(|backup| backup.time_ms);
-        *lock(&self.0.listed) = listed;
+        *self.0.listed.lock() = listed;
         Ok(backups)
     }
 

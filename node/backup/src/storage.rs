@@ -8,17 +8,17 @@ pub(crate) mod http;
 mod rest;
 mod s3;
 
+use parking_lot::Mutex;
 use std::{
     ops::Range,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::runtime::Runtime;
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 
 use crate::{Access, BackupError, Control, Result, access::Location, control::TICK};
 
@@ -136,17 +136,17 @@ impl Watchdog {
     }
 
     fn moved(&self, bytes: usize) {
-        let mut deadline = lock(&self.deadline);
+        let mut deadline = self.deadline.lock();
         *deadline = (*deadline + Duration::from_secs_f64(bytes as f64 / SLOWEST)).min(Instant::now() + self.stall);
     }
 
     /// A request that consists of several has finished one of them.
     fn reset(&self) {
-        *lock(&self.deadline) = Instant::now() + self.stall;
+        *self.deadline.lock() = Instant::now() + self.stall;
     }
 
     fn expired(&self) -> bool {
-        Instant::now() > *lock(&self.deadline)
+        Instant::now() > *self.deadline.lock()
     }
 }
 
@@ -226,7 +226,7 @@ impl Storage {
             control.check()?;
             let watchdog = Watchdog::new(self.timing.stall);
             let result = runtime()?.block_on(self.watch(request(watchdog.clone(), attempt > 1), &watchdog, control));
-            let advice = *lock(&watchdog.advice);
+            let advice = *watchdog.advice.lock();
             let patience = control.patience_left(begun + self.timing.patience).filter(|_| !advice.may_be_full);
             let again = patience.is_some() || attempt == 1 || (attempt < most && begun.elapsed() < self.timing.stall);
             match result {
@@ -266,7 +266,7 @@ impl Storage {
 /// The runtime of all requests. It is never dropped, so its users may be dropped anywhere.
 pub(crate) fn runtime() -> Result<&'static Runtime> {
     static RUNTIME: Mutex<Option<&'static Runtime>> = Mutex::new(None);
-    let mut started = lock(&RUNTIME);
+    let mut started = RUNTIME.lock();
     if let Some(runtime) = *started {
         return Ok(runtime);
     }

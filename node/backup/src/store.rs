@@ -3,10 +3,10 @@
 //! Every range that may hold data is read and hashed, unless a [parent](crate::parent) has it. Holes are neither read nor
 //! hashed.
 
-use std::{collections::BTreeSet, fmt, io, mem, ops::Range, os::unix::fs::FileExt, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, fmt, io, mem, ops::Range, os::unix::fs::FileExt, time::Duration};
 
 use jiff::Timestamp;
-use waifud_common::mutex::lock;
 
 use crate::{
     BackupError, Control, Repository, Result, Stored,
@@ -204,7 +204,8 @@ fn store_file(file: &mut NewFile, unchanged: &Unchanged, packer: &Packer<'_>, co
         let chunk = &mut chunk[..length];
         fill(chunk, span, data, |buffer, offset| {
             control.throttle(buffer.len() as u64)?;
-            lock(&reader)
+            reader
+                .lock()
                 .read_exact_at(buffer, offset)
                 .map_err(|error| BackupError::Source(format!("could not read {name} at byte {offset}: {error}")))?;
             control.advance(buffer.len() as u64);

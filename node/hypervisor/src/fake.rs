@@ -20,20 +20,21 @@ use super::{
     ForeignDomain, Health, Hypervisor, HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
 use agent::Agents;
+use async_trait::async_trait;
 use guest::Guest;
 use jobs::{OpenDisks, refused};
 use lines::Lines;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{broadcast, watch};
 use uuid::Uuid;
-use waifud_common::{clock::Clock, mutex::lock};
-use waifud_macros::async_trait;
+use waifud_common::clock::Clock;
 use waifud_model::{
     host::DeviceSource,
     ids::{Generation, VmId},
@@ -116,7 +117,7 @@ impl Default for FakeHypervisor {
 
 impl FakeHypervisor {
     fn emit(&self, vm: Option<VmId>, kind: DomainEventKind) {
-        let world = lock(&self.world);
+        let world = self.world.lock();
         if !world.loses_events && !world.down {
             // Having no receivers is not an error.
             let _ = self.events.send(DomainEvent { vm, kind });
@@ -124,7 +125,7 @@ impl FakeHypervisor {
     }
 
     fn set(&self, vm: VmId, state: DomainState, kind: DomainEventKind) {
-        let changed = lock(&self.world).guests.get_mut(&vm).map(|guest| guest.state = state).is_some();
+        let changed = self.world.lock().guests.get_mut(&vm).map(|guest| guest.state = state).is_some();
         if changed {
             self.emit(Some(vm), kind);
         }
@@ -133,7 +134,7 @@ impl FakeHypervisor {
     /// Stops a guest; if `start_count` is given, only if the guest has not been restarted since.
     fn stop(&self, vm: VmId, reason: OffReason, start_count: Option<u64>) {
         let stopped = {
-            let world = &mut *lock(&self.world);
+            let world = &mut *self.world.lock();
             let hit = |guest: &&mut Guest| {
                 guest.state.is_active() && start_count.is_none_or(|start_count| start_count == guest.start_count)
             };
@@ -158,13 +159,13 @@ impl FakeHypervisor {
     /// Records a call that changes something and applies injected faults. True if the call must only pretend to
     /// succeed.
     async fn only_pretends(&self, op: HypervisorOp, what: &'static str, vm: VmId) -> Result<bool, HypervisorError> {
-        lock(&self.world).changes.push((op, vm));
+        self.world.lock().changes.push((op, vm));
         self.meet(op, what, Some(vm)).await?;
-        Ok(lock(&self.world).pretending.contains(&op))
+        Ok(self.world.lock().pretending.contains(&op))
     }
 
     async fn meet(&self, op: HypervisorOp, what: &'static str, vm: Option<VmId>) -> Result<(), HypervisorError> {
-        if lock(&self.world).down {
+        if self.world.lock().down {
             return Err(HypervisorError::Unavailable(Cause::new("injected: the daemon is away")));
         }
         match tokio::time::timeout(DEADLINE, self.faults.meet(op)).await {
@@ -186,7 +187,7 @@ impl FakeHypervisor {
         vm: VmId,
         f: impl FnOnce(&mut Guest) -> Result<T, HypervisorError>,
     ) -> Result<T, HypervisorError> {
-        match lock(&self.world).guests.get_mut(&vm) {
+        match self.world.lock().guests.get_mut(&vm) {
             None => Err(HypervisorError::NoDomain(vm)),
             Some(guest) if !guest.ours => Err(HypervisorError::Foreign(vm)),
             Some(guest) => f(guest),
@@ -201,18 +202,18 @@ impl Hypervisor for FakeHypervisor {
     }
 
     fn is_in_a_guest(&self, disk: &str) -> bool {
-        let is_hidden = lock(&self.world).hides_open_disks;
+        let is_hidden = self.world.lock().hides_open_disks;
         !is_hidden && !self.guests_with(disk).is_empty()
     }
 
     async fn list(&self) -> Result<Vec<Domain>, HypervisorError> {
         self.meet(HypervisorOp::List, "list the domains", None).await?;
-        Ok(lock(&self.world).guests.iter().filter(|(_, g)| g.ours).map(|(vm, g)| g.domain(*vm)).collect())
+        Ok(self.world.lock().guests.iter().filter(|(_, g)| g.ours).map(|(vm, g)| g.domain(*vm)).collect())
     }
 
     async fn find(&self, vm: VmId) -> Result<Option<Domain>, HypervisorError> {
         self.meet(HypervisorOp::Find, "look at", Some(vm)).await?;
-        Ok(lock(&self.world).guests.get(&vm).filter(|g| g.ours).map(|g| g.inspected(vm)))
+        Ok(self.world.lock().guests.get(&vm).filter(|g| g.ours).map(|g| g.inspected(vm)))
     }
 
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError> {
@@ -228,7 +229,7 @@ impl Hypervisor for FakeHypervisor {
 
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError> {
         self.meet(HypervisorOp::Usage, "measure the domains", None).await?;
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let running = world.guests.iter().filter(|(_, g)| g.ours && g.state.is_active());
         // A guest that does nothing: it uses one hundredth of a CPU, and half of its memory.
         Ok(running
@@ -255,7 +256,7 @@ impl Hypervisor for FakeHypervisor {
             Ok(())
         }) {
             Err(HypervisorError::NoDomain(_)) => {
-                lock(&self.world).guests.insert(vm, Guest::new(spec));
+                self.world.lock().guests.insert(vm, Guest::new(spec));
             }
             other => other?,
         }
@@ -268,10 +269,10 @@ impl Hypervisor for FakeHypervisor {
             return Ok(());
         }
         let (volumes, files, now) = {
-            let world = lock(&self.world);
+            let world = self.world.lock();
             (world.volumes.clone(), world.files.clone(), world.clock.as_ref().map(|clock| clock.now()))
         };
-        let runs_at_once = lock(&self.world).runs_at_once;
+        let runs_at_once = self.world.lock().runs_at_once;
         let began = self.with(vm, |guest| {
             let off = !guest.state.is_active();
             if let (true, Some(files), Some(spec)) = (off, &files, &guest.spec) {
@@ -344,8 +345,8 @@ impl Hypervisor for FakeHypervisor {
         if self.only_pretends(HypervisorOp::Adjust, "adjust", vm).await? {
             return Ok(());
         }
-        let volumes = lock(&self.world).volumes.clone();
-        let files = lock(&self.world).files.clone();
+        let volumes = self.world.lock().volumes.clone();
+        let files = self.world.lock().files.clone();
         self.with(vm, |guest| {
             if let Some(files) = files
                 && guest.state.is_active()
@@ -372,8 +373,8 @@ impl Hypervisor for FakeHypervisor {
         })?;
         if let Some(start_count) = accepted {
             let fake = self.clone();
-            let takes = lock(&self.world).shutdown_takes;
-            waifud_tasks::spawn(async move {
+            let takes = self.world.lock().shutdown_takes;
+            tokio::spawn(async move {
                 tokio::time::sleep(takes).await;
                 fake.stop(vm, OffReason::ShutDown, Some(start_count));
             });
@@ -410,7 +411,7 @@ impl Hypervisor for FakeHypervisor {
                     vm,
                     source: Cause::new(error.to_string()),
                 })?;
-                lock(&self.world).guests.remove(&vm);
+                self.world.lock().guests.remove(&vm);
                 self.emit(Some(vm), DomainEventKind::Definition);
                 Ok(())
             }

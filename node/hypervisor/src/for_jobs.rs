@@ -1,12 +1,12 @@
 //! What only a VM's jobs ask of the hypervisor. Reconcile needs none of it.
 
 use super::{DomainSpec, DomainState, Element, Hypervisor, HypervisorError, Migrations};
+use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
 };
 use uuid::Uuid;
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::{CephAccess, GuestStep};
 

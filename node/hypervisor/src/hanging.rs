@@ -52,7 +52,7 @@ pub async fn switch_off_hanging(hypervisor: Arc<dyn Hypervisor>, logs: SerialLog
 
 async fn find_suspects(hypervisor: &dyn Hypervisor, logs: &SerialLogs) -> BTreeMap<VmId, Suspect> {
     let logs = logs.clone();
-    let hanging = waifud_tasks::spawn_blocking(move || logs.hanging()).await.unwrap_or_default();
+    let hanging = tokio::task::spawn_blocking(move || logs.hanging()).await.unwrap_or_default();
     if hanging.is_empty() {
         return BTreeMap::new();
     }

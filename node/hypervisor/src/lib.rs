@@ -53,9 +53,9 @@ pub use migration::{Channel, Channels, HostFacts, Migrations, Outbound};
 pub use waifud_storage::volumes::wire::Line;
 pub use xml::{DomainType, domain_xml};
 
+use async_trait::async_trait;
 use std::{fmt::Debug, net::Ipv4Addr};
 use tokio::sync::{broadcast, watch};
-use waifud_macros::async_trait;
 use waifud_model::{
     host::DeviceSource,
     ids::{Generation, VmId},

@@ -1,6 +1,7 @@
 //! Moves running guests between hosts. The hypervisor opens no network connection for it: the caller carries the bytes.
 
 use super::{Cause, HypervisorError, Line};
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +9,6 @@ use std::{
     time::Duration,
 };
 use tokio::sync::mpsc;
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::Volume;
 

@@ -22,7 +22,7 @@ pub mod link;
 mod packet;
 pub mod userspace;
 
-use waifud_macros::async_trait;
+use async_trait::async_trait;
 
 pub use config::{Interface, Kind, METADATA_ADDRESS, MeshConfig, PeerConfig, PeerStatus};
 pub use error::MeshError;

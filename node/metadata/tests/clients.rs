@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, helpers included")]
 
+use async_trait::async_trait;
 use axum::Extension;
 use serde_json::{Value, json};
 use std::{
@@ -14,7 +15,6 @@ use std::{
 };
 use tokio::net::TcpListener;
 use waifud_cloudinit::{Documents, Instance};
-use waifud_macros::async_trait;
 use waifud_metadata::{
     serve::{GUEST_RATE, Guests, GuestsError, Service, Tokens, router},
     stack::Peer,

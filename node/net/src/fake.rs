@@ -4,14 +4,13 @@ use super::{
     Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest,
     lease::{Ticket, Tickets},
 };
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
-    sync::Mutex,
     time::Duration,
 };
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, lease::LASTS, vm::Mac};
 use waifud_storage::faults::Faults;
 
@@ -61,7 +60,7 @@ impl GuestNetwork for FakeNetwork {
     async fn reserve(&self, _: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError> {
         self.meet(NetworkOp::Reserve).await?;
         let wanted = Reservation { ip, mac };
-        let mut all = lock(&self.reservations);
+        let mut all = self.reservations.lock();
         all.retain(|r| !r.collides(&wanted));
         all.insert(wanted);
         Ok(())
@@ -69,22 +68,22 @@ impl GuestNetwork for FakeNetwork {
 
     async fn release(&self, _: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
         self.meet(NetworkOp::Release).await?;
-        lock(&self.reservations).retain(|r| r.ip != ip);
+        self.reservations.lock().retain(|r| r.ip != ip);
         Ok(())
     }
 
     async fn reserved(&self) -> Result<Vec<Reservation>, NetworkError> {
         self.meet(NetworkOp::Reserved).await?;
-        Ok(lock(&self.reservations).iter().cloned().collect())
+        Ok(self.reservations.lock().iter().cloned().collect())
     }
 
     async fn seen_guests(&self) -> Result<Vec<SeenGuest>, NetworkError> {
         self.meet(NetworkOp::SeenGuest).await?;
-        Ok(lock(&self.seen_guests).clone())
+        Ok(self.seen_guests.lock().clone())
     }
 
     async fn switch_ports(&self, cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
-        let mut cut_off = lock(&self.cut_off);
+        let mut cut_off = self.cut_off.lock();
         let before = cut_off.len();
         if is_up {
             cut_off.retain(|card| !cards.contains(card));
@@ -95,19 +94,19 @@ impl GuestNetwork for FakeNetwork {
     }
 
     async fn start_ticket(&self, ticket: Ticket) -> Result<(), NetworkError> {
-        let FakeLeases { now, running, .. } = &mut *lock(&self.leases);
+        let FakeLeases { now, running, .. } = &mut *self.leases.lock();
         running.retain(|_, end| end > now);
         running.insert(ticket, *now + LASTS);
         Ok(())
     }
 
     async fn give_tickets(&self, tickets: &Tickets) -> Result<(), NetworkError> {
-        lock(&self.leases).given.clone_from(tickets);
+        self.leases.lock().given.clone_from(tickets);
         Ok(())
     }
 
     async fn tickets(&self) -> Result<Tickets, NetworkError> {
-        Ok(lock(&self.leases).given.clone())
+        Ok(self.leases.lock().given.clone())
     }
 
     fn attachment(&self) -> Attachment {

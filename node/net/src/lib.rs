@@ -66,9 +66,9 @@ pub use routes::{UsedNetwork, conflicting, conflicts, refuse_overlap};
 pub use senders::lan_senders;
 pub use tailscale::{Advertised, SOCKET as TAILSCALE_SOCKET, Tailscale, TailscaleError};
 
+use async_trait::async_trait;
 use ipnet::Ipv4Net;
 use std::{fmt::Debug, io, net::Ipv4Addr, path::PathBuf, time::Duration};
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

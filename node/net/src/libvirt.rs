@@ -18,12 +18,14 @@ use super::{
     upkeep::{NetworkProblems, Upkeep},
     xml::{self, Seen},
 };
+use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeSet,
     fs, io,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,8 +40,6 @@ use virt::{
     },
 };
 use waifud_common::clock::{Clock as _, SystemClock};
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{firewall::Closed, ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
 
 /// The lease time if the network does not define one: dnsmasq's default of one hour.
@@ -67,7 +67,7 @@ pub(super) struct Remembered(Arc<Mutex<Vec<Reservation>>>);
 
 impl Remembered {
     fn lock(&self) -> MutexGuard<'_, Vec<Reservation>> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 
@@ -158,11 +158,11 @@ impl LibvirtNetwork {
     }
 
     fn upkeep(&self) -> MutexGuard<'_, Option<AbortOnDropHandle<()>>> {
-        lock(&self.upkeep)
+        self.upkeep.lock()
     }
 
     fn unconfirmed(&self) -> MutexGuard<'_, BTreeSet<Reservation>> {
-        lock(&self.unconfirmed)
+        self.unconfirmed.lock()
     }
 
     /// Removes the network and the packet filters, for a node that leaves its cluster. Guests lose their connection.

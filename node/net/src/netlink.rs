@@ -14,7 +14,7 @@ impl Netlink {
     pub(super) fn open() -> Result<Self, Error> {
         let (connection, handle, _) =
             rtnetlink::new_connection().map_err(|error| Error::NamespaceError(error.to_string()))?;
-        Ok(Self { handle, task: waifud_tasks::spawn(connection) })
+        Ok(Self { handle, task: tokio::spawn(connection) })
     }
 }
 

@@ -63,7 +63,7 @@ pub fn deletions() -> watch::Receiver<Instant> {
 /// When the kernel last sent a message of one of these kinds to a group of netlink.
 pub(super) fn announced(protocol: isize, group: u32, kinds: &'static [u16]) -> watch::Receiver<Instant> {
     let (heard, receiver) = watch::channel(Instant::now());
-    waifud_tasks::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             Err(error) = listen(protocol, group, kinds, &heard) => {
                 tracing::warn!(%error, "could not follow the changes of the host's network");

@@ -19,11 +19,12 @@ use super::{
     ports::{self, Port},
     router,
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     error::Error,
     io,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::watch;
@@ -33,7 +34,6 @@ use virt::{
     network::Network,
     sys::{VIR_NETWORK_UPDATE_AFFECT_LIVE, VIR_NETWORK_UPDATE_COMMAND_ADD_LAST, VIR_NETWORK_UPDATE_COMMAND_DELETE},
 };
-use waifud_common::mutex::lock;
 use waifud_model::vm::Mac;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,11 +66,11 @@ pub(super) struct NetworkProblems(Arc<Mutex<Vec<String>>>);
 
 impl NetworkProblems {
     pub(super) fn list(&self) -> Vec<String> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 
     pub(super) fn set(&self, problems: Vec<String>) {
-        *lock(&self.0) = problems;
+        *self.0.lock() = problems;
     }
 
     fn set_missing(&self, broken: &[(Missing, NetworkError)]) {
@@ -122,7 +122,7 @@ impl Upkeep {
             remembered,
         };
         upkeep.track(ports);
-        Ok(Some(AbortOnDropHandle::new(waifud_tasks::spawn(upkeep.run()))))
+        Ok(Some(AbortOnDropHandle::new(tokio::spawn(upkeep.run()))))
     }
 
     async fn run(mut self) {

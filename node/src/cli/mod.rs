@@ -179,7 +179,7 @@ async fn run(config: &Config, hosting: Option<Hosting>, panel: Panel) -> Result<
     let stop = CancellationToken::new();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let stopper = stop.clone();
-    waifud_tasks::spawn(async move {
+    tokio::spawn(async move {
         let mut asked = async || {
             tokio::select! {
                 _ = terminate.recv() => {}

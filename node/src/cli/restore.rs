@@ -37,7 +37,7 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     let password = target.as_ref().map_or_else(|| password(matches), |target| Ok(target.password.clone()))?;
     let id = matches.get_one::<String>("backup").cloned();
     let fetched = match target {
-        Some(target) => Some(waifud_tasks::spawn_blocking(move || fetch_state(target.into(), id.as_deref())).await??),
+        Some(target) => Some(tokio::task::spawn_blocking(move || fetch_state(target.into(), id.as_deref())).await??),
         None if id.is_some() => return Err("--backup needs a recovery sheet or the location of a target".into()),
         None => None,
     };

@@ -2,12 +2,11 @@
 //! runs. While resolution fails, the last address stays valid.
 
 use crate::config::Advertise;
+use parking_lot::Mutex;
 use std::{
     net::SocketAddr,
-    sync::Mutex,
     time::{Duration, Instant},
 };
-use waifud_common::mutex::lock;
 
 /// How often the configured name is resolved.
 const LOOK_UP: Duration = Duration::from_secs(60);
@@ -31,7 +30,7 @@ impl Configured {
     /// None if no address is configured, or its name could never be resolved.
     pub(crate) async fn address(&self) -> Option<SocketAddr> {
         let advertise = self.advertise.as_ref()?;
-        let (known, asked) = *lock(&self.last);
+        let (known, asked) = *self.last.lock();
         if asked.is_some_and(|at| at.elapsed() < LOOK_UP) {
             return known;
         }
@@ -41,7 +40,7 @@ impl Configured {
             .inspect_err(|error| tracing::warn!(%advertise, %error, "could not resolve the configured name"))
             .ok();
         let now = (found.or(known), Some(Instant::now()));
-        *lock(&self.last) = now;
+        *self.last.lock() = now;
         now.0
     }
 }

@@ -13,10 +13,9 @@ use std::{
 use waifud_tasks::{Next, Periodic};
 
 use nix::{fcntl::posix_fallocate, sys::statvfs::statvfs};
-use tokio::time::sleep;
+use tokio::{task::spawn_blocking, time::sleep};
 use waifud_common::files;
 use waifud_consensus::Handle;
-use waifud_tasks::spawn_blocking;
 
 /// Enough for some hundred thousand log entries.
 const SIZE: u64 = 64 << 20;

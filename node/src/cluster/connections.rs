@@ -2,11 +2,11 @@
 //!
 //! In: connection errors, and the machines that were refused. Out: findings. A node that does not answer is no finding by itself.
 
+use async_trait::async_trait;
 use futures::future::join_all;
 use waifud_api::doctor::{Check, Finding};
 use waifud_control::ports::Probe;
 use waifud_gossip::peers::{Acceptance, Failures, Peers, UnknownNodes};
-use waifud_macros::async_trait;
 
 const TOPIC: &str = "nodes";
 

@@ -4,9 +4,9 @@
 //! newer state, or if they report that it was removed: it would start VMs that have been deleted or now run elsewhere.
 
 use super::keys::APPLIED;
-use std::{sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
-use waifud_common::mutex::lock;
 use waifud_gossip::{membership::Gossip, peers::Acceptance};
 
 /// How long to wait for members with newer state if there is no leader, for example because the others failed in a power failure.
@@ -41,7 +41,7 @@ impl CopyCheck {
 
     /// Whether this node may act on its copy of the state, which is applied up to `applied`. `led`: whether it knows a leader.
     pub(crate) fn may_act(&self, applied: u64, led: bool) -> bool {
-        let mut status = lock(&self.status);
+        let mut status = self.status.lock();
         let now = judge(*status, &self.gossip.peers().acceptance(), applied, self.farthest());
         if std::mem::replace(&mut *status, now) != now {
             now.log(applied);

@@ -9,6 +9,7 @@ use crate::{
     config::{Config, SUBNET_PREFIX},
     host::{clock, layout::Layout, random},
 };
+use async_trait::async_trait;
 use bytes::Bytes;
 use ipnet::Ipv4Net;
 use std::{
@@ -26,7 +27,6 @@ use waifud_consensus::{
 };
 use waifud_control::ports::{CaGenerator as _, GenerateCaError};
 use waifud_gossip::identity::{Ca, DirError, Identity, IdentityDir, IdentityError, KeyError, NodeKey};
-use waifud_macros::async_trait;
 use waifud_model::{
     ca::CertificateAuthority,
     command::{Actor, Command, InitCluster, NewNode, Origin, RequestKey},

@@ -5,6 +5,7 @@
 
 use super::membership;
 use crate::host::{clock, random};
+use async_trait::async_trait;
 use waifud_consensus::{Handle, Proposal, ProposeError};
 use waifud_control::ports::{JoinTokens, MintError, MintedToken};
 use waifud_gossip::{
@@ -12,7 +13,6 @@ use waifud_gossip::{
     join::{Admission, Applicant, JoinHandler, JoinRefusal, JoinToken, Prepared, SECRET_LEN},
     membership::Gossip,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     command::{Actor, AddNode, Command, NewNode, Origin, Reply, RequestKey},
     digest::{Blake3, Fingerprint},

@@ -56,7 +56,7 @@ pub(crate) fn write_first_table(path: &Path, table: &PeerTable) -> io::Result<()
 pub(crate) async fn remember_table(mut table: watch::Receiver<Arc<PeerTable>>, path: PathBuf) {
     loop {
         let (current, to) = (table.borrow_and_update().clone(), path.clone());
-        let written = waifud_tasks::spawn_blocking(move || write_first_table(&to, &current)).await;
+        let written = tokio::task::spawn_blocking(move || write_first_table(&to, &current)).await;
         if let Err(error) = written.map_err(io::Error::other).flatten() {
             tracing::warn!(%error, file = %path.display(), "could not store the list of members");
         }
@@ -129,7 +129,7 @@ pub(crate) fn confirmed_by_peers(
 ) -> watch::Receiver<MemberState> {
     let (sender, heard) = watch::channel(*replicated.borrow());
     let mut refusals = peers.failures();
-    waifud_tasks::spawn(stop.run_until_cancelled_owned(async move {
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
             let is_refused = peers.acceptance() == Acceptance::NotAMember;
             let now = match *replicated.borrow_and_update() {

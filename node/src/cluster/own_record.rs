@@ -115,7 +115,7 @@ pub(crate) async fn report_abilities(me: NodeId, consensus: Handle, facts: watch
 }
 
 async fn update_abilities(me: NodeId, consensus: Handle, capacity: Capacity) -> Result<Next, RoundError> {
-    let found = waifud_tasks::spawn_blocking(move || devices::abilities(&capacity)).await?;
+    let found = tokio::task::spawn_blocking(move || devices::abilities(&capacity)).await?;
     let lacks =
         |known: &Node| (known.host.abilities != found).then(|| Command::Host(HostCommand::Report(me, found.clone())));
     complete_record(me, &consensus, "abilities", lacks).await?;

@@ -4,6 +4,7 @@
 //! the bare stream (RFC 9112), so upgrades and bodies of any length work. The receiver trusts a member's statement about the caller: that
 //! member has authenticated the caller, and every node could do everything by itself anyway.
 
+use async_trait::async_trait;
 use axum::{Router, body::Body};
 use http::{HeaderName, HeaderValue, Request, Response};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
@@ -14,7 +15,6 @@ use std::{
 use tower::ServiceExt as _;
 use waifud_control::ports::{FindError, Finder};
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, RequestSender, Service};
-use waifud_macros::async_trait;
 use waifud_model::{command::Actor, ids::NodeId};
 use waifud_web::{
     caller::Caller,
@@ -52,7 +52,7 @@ impl PeerForwarder {
         let io = TokioIo::new(tokio::io::join(recv, sender));
         let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(io).await?;
         // Drives the connection until both bodies are complete. Dropping the answer ends it.
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             if let Err(error) = connection.with_upgrades().await {
                 tracing::debug!(%to, %error, "a forwarded request ended early");
             }

@@ -2,17 +2,15 @@
 
 use super::own_record::complete_record;
 use crate::doctor::{POOLS_TOPIC, WITHIN};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_control::ports::{PoolReadings, Probe};
 use waifud_gossip::membership::Gossip;
-use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     failover::{FenceRights, is_on_ceph, is_shared},
@@ -71,7 +69,7 @@ impl PoolMonitor {
         let this = Arc::clone(&self);
         let sweep = periodic.work("pool sweep", SWEEP_EVERY).run(async move || {
             let foreign = this.jobs.pools.sweep().await?;
-            *lock(&this.foreign) = foreign;
+            *this.foreign.lock() = foreign;
             Ok(Next::Interval)
         });
         tokio::join!(readings, self.keep_record(), sweep);
@@ -263,7 +261,7 @@ impl Probe for PoolMonitor {
         let mut statuses = self.statuses.borrow().clone();
         statuses.retain(|pool| hanging.iter().all(|other| other.settings.name != pool.settings.name));
         let mut findings: Vec<_> = hanging.iter().chain(&statuses).map(judge).collect();
-        findings.extend(lock(&self.foreign).first().map(|dataset| {
+        findings.extend(self.foreign.lock().first().map(|dataset| {
             let seen = format!("another program has created {dataset} on a disk that is deleted now");
             Finding::warning(
                 Check::Other,
@@ -315,10 +313,10 @@ impl Probe for FenceProbe {
         let missing = self.missing.clone();
         let attempt = tokio::spawn(async move {
             let found = pools.missing_right(|_| true, FenceRights::All).await;
-            *lock(&missing) = found;
+            *missing.lock() = found;
         });
         let _late = tokio::time::timeout(WITHIN * 9 / 10, attempt).await;
-        let missing = lock(&self.missing).clone();
+        let missing = self.missing.lock().clone();
         let means = "a VM on Ceph may not start after a failover or a crash";
         Vec::from_iter(
             missing.map(|(seen, remedy)| Finding::wrong(Check::Other, seen, means, remedy).about(self.topic())),

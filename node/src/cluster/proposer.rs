@@ -1,7 +1,7 @@
 //! Proposes commands in this node's own name.
 
+use async_trait::async_trait;
 use waifud_consensus::{Handle, Proposal, ProposeError};
-use waifud_macros::async_trait;
 use waifud_model::{
     command::{Actor, Command, Origin, RequestKey},
     digest::Blake3,

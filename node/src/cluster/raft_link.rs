@@ -8,12 +8,12 @@
 //!   snapshot  [header length: u32, big endian][header][file]  ──>  answer  |  stream reset: not installed
 //! ```
 
+use async_trait::async_trait;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use std::{path::PathBuf, time::Duration};
 use tokio::io::AsyncReadExt as _;
 use waifud_consensus::{Handle, RpcKind, Transport, TransportError};
 use waifud_gossip::peers::{PeerError, PeerStream, Peers, Protocol, Service};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// Maximum size of a call and of an answer: a batch of log entries, the largest of which are VMs with user-data.

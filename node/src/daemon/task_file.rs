@@ -34,6 +34,6 @@ impl TaskFile {
 
     pub(super) async fn save(&self) -> io::Result<()> {
         let Self { path, tasks } = self.clone();
-        waifud_tasks::spawn_blocking(move || files::replace(&path, &serde_json::to_vec(&tasks.records())?)).await?
+        tokio::task::spawn_blocking(move || files::replace(&path, &serde_json::to_vec(&tasks.records())?)).await?
     }
 }

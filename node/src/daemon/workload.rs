@@ -142,16 +142,16 @@ impl Workload {
         };
         let workload = Self {
             hypervisor,
-            network: waifud_tasks::spawn(network_task),
-            closed: waifud_tasks::spawn(closed.run(periodic.clone())),
-            storage_servers: waifud_tasks::spawn(finder.run(periodic.clone())),
+            network: tokio::spawn(network_task),
+            closed: tokio::spawn(closed.run(periodic.clone())),
+            storage_servers: tokio::spawn(finder.run(periodic.clone())),
             network_probe,
-            firewall_task: waifud_tasks::spawn(Arc::clone(&firewall).run(periodic.clone())),
+            firewall_task: tokio::spawn(Arc::clone(&firewall).run(periodic.clone())),
             firewall,
-            base_images_task: waifud_tasks::spawn(Arc::clone(&base_images).run(periodic.clone())),
+            base_images_task: tokio::spawn(Arc::clone(&base_images).run(periodic.clone())),
             base_images,
-            image_copier: waifud_tasks::spawn(image_copier.run(periodic.clone())),
-            garbage: waifud_tasks::spawn(garbage.run(periodic.clone())),
+            image_copier: tokio::spawn(image_copier.run(periodic.clone())),
+            garbage: tokio::spawn(garbage.run(periodic.clone())),
         };
         Ok((workload, machine))
     }

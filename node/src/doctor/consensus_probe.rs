@@ -1,10 +1,10 @@
 //! Examines this node's part in the consensus: whether it takes part at all, and whether its disk is fast enough.
 
+use async_trait::async_trait;
 use std::time::Duration;
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{Handle, Status};
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 
 const TOPIC: &str = "consensus";
 

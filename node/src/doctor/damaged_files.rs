@@ -1,12 +1,12 @@
 //! Finds damaged [`side_files`], before the next start does.
 
+use async_trait::async_trait;
 use std::{
     io,
     path::{Path, PathBuf},
 };
 use waifud_api::doctor::{Check, Finding};
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 use waifud_model::side_files;
 
 /// With the data directory.
@@ -21,7 +21,7 @@ impl Probe for FilesProbe {
 
     async fn findings(&self) -> Vec<Finding> {
         let data = self.0.clone();
-        let found = waifud_tasks::spawn_blocking(move || examine(&data)).await.map_err(io::Error::from).flatten();
+        let found = tokio::task::spawn_blocking(move || examine(&data)).await.map_err(io::Error::from).flatten();
         let found = found.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, error.to_string())]);
         found.into_iter().map(|finding| finding.about(self.topic())).collect()
     }

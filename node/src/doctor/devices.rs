@@ -1,10 +1,10 @@
 //! The doctor's findings about this node's devices, and about what its VMs need of it.
 
+use async_trait::async_trait;
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::Handle;
 use waifud_control::ports::Probe;
 use waifud_hypervisor::devices::{dirs, obstacle, pci, plug};
-use waifud_macros::async_trait;
 use waifud_model::{
     host::{DeviceSource, Misfit},
     ids::NodeId,
@@ -41,7 +41,7 @@ impl Probe for DevicesProbe {
         });
         let examine = async {
             let (node, vms, unknown) = read.await.ok()?;
-            let found = waifud_tasks::spawn_blocking(move || Some(examine(&node?, &vms))).await.ok()??;
+            let found = tokio::task::spawn_blocking(move || Some(examine(&node?, &vms))).await.ok()??;
             Some(found.into_iter().map(|finding| finding.about(self.topic())).chain(unknown).collect())
         };
         let failed = || vec![Finding::unknown(Check::Other, "the state cannot be read").about(self.topic())];

@@ -1,12 +1,12 @@
 //! Warns in time of faults in the host's packages: firmware that Debian 13 drops, and a ZFS that damages encrypted snapshots.
 
+use async_trait::async_trait;
 use std::{collections::BTreeSet, fs, path::Path};
 use tokio::process::Command;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 use waifud_model::{hardware::Firmware, ids::NodeId, import::Loader, name::VmName, storage::PoolKind};
 use waifud_storage::volumes::PoolSettings;
 

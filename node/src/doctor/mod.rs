@@ -15,6 +15,7 @@ use crate::{
     facts::Facts,
     host::{clock, layout::Layout, systemd},
 };
+use async_trait::async_trait;
 use consensus_probe::ConsensusProbe;
 use hickory_proto::{
     op::{Message, MessageType, Query, ResponseCode},
@@ -38,7 +39,6 @@ use waifud_consensus::{Handle, Liveness};
 use waifud_control::ports::{DiskSpace, Doctor, HostReadings, Probe};
 use waifud_gossip::identity::Identity;
 use waifud_hypervisor::{Hypervisor, read_only_rules};
-use waifud_macros::async_trait;
 use waifud_metadata::cache::Cache;
 use waifud_model::{ids::NodeId, side_files, size::ByteSize};
 use waifud_net::{MESH, conflicting};
@@ -209,12 +209,12 @@ impl NodeDoctor {
 impl Doctor for NodeDoctor {
     async fn acknowledged(&self) -> std::io::Result<Vec<(String, String)>> {
         let file = Layout::new(&self.data_dir).cluster().acknowledged();
-        Ok(waifud_tasks::spawn_blocking(move || side_files::ACKNOWLEDGED.read_json(&file)).await??.unwrap_or_default())
+        Ok(tokio::task::spawn_blocking(move || side_files::ACKNOWLEDGED.read_json(&file)).await??.unwrap_or_default())
     }
 
     async fn acknowledge(&self, warnings: Vec<(String, String)>) -> std::io::Result<()> {
         let file = Layout::new(&self.data_dir).cluster().acknowledged();
-        waifud_tasks::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&warnings)?)).await?
+        tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&warnings)?)).await?
     }
 
     async fn examine(&self) -> Vec<Finding> {

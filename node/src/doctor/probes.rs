@@ -3,12 +3,9 @@
 
 use super::WITHIN;
 use futures::future::join_all;
-use std::{
-    fmt::Debug,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{fmt::Debug, sync::Arc};
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::mutex::lock;
 use waifud_control::ports::Probe;
 
 #[derive(Debug, Default)]
@@ -16,12 +13,12 @@ pub(super) struct Probes(Mutex<Vec<Arc<dyn Probe>>>);
 
 impl Probes {
     pub(super) fn add(&self, probe: Arc<dyn Probe>) {
-        lock(&self.0).push(probe);
+        self.0.lock().push(probe);
     }
 
     /// The findings of all probes, in the order in which the probes were added.
     pub(super) async fn findings(&self) -> Vec<Finding> {
-        let probes = lock(&self.0).clone();
+        let probes = self.0.lock().clone();
         let asked = probes.iter().map(|probe| async {
             let late = format!("no answer in {} s", WITHIN.as_secs());
             tokio::time::timeout(WITHIN, probe.findings())
@@ -35,8 +32,8 @@ impl Probes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use async_trait::async_trait;
     use std::future;
-    use waifud_macros::async_trait;
 
     #[derive(Debug)]
     struct Hangs;

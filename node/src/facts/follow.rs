@@ -55,7 +55,7 @@ async fn update(config: &Config, facts: &watch::Sender<Facts>) -> Result<(), Rou
         return Ok(());
     }
     let config = config.clone();
-    let new = waifud_tasks::spawn_blocking(move || detect(&config)).await??;
+    let new = tokio::task::spawn_blocking(move || detect(&config)).await??;
     // The sizes stay: that of a file system on ZFS changes all the time.
     let capacity = Capacity { kvm: new.capacity.kvm, bridges: new.capacity.bridges.clone(), ..old.capacity };
     facts.send_replace(Facts { capacity, ..new });

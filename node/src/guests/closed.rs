@@ -136,7 +136,7 @@ impl Follower {
         if self.stored.1 != self.memory {
             self.stored.1 = self.memory.clone();
             let (dir, memory) = self.stored.clone();
-            let stored = waifud_tasks::spawn_blocking(move || write_json(&dir, CLOSED.name(), &memory)).await;
+            let stored = tokio::task::spawn_blocking(move || write_json(&dir, CLOSED.name(), &memory)).await;
             if let Err(error) = stored.map_err(io::Error::other).flatten() {
                 tracing::warn!(%error, "could not store the addresses that are closed to guests");
             }
@@ -166,7 +166,7 @@ impl Follower {
         let mut missing = Ok(Vec::new());
         if closes_all && self.memory.has_new_servers() {
             let own = self.consensus.read(move |view| view.vms_on(me)).await?;
-            let open = waifud_tasks::spawn_blocking(connections).await?;
+            let open = tokio::task::spawn_blocking(connections).await?;
             missing = open.map(|open| self.memory.settle(access, &own, &open));
         }
         let mut known = addresses(nodes, &self.gossip.peers().observed_addresses().borrow());

@@ -8,19 +8,13 @@
 //! When a guest reports that cloud-init has finished, this is recorded in the domain's metadata, where reconcile reads it.
 
 use super::instance;
-use std::{
-    collections::HashMap,
-    error::Error,
-    net::Ipv4Addr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{collections::HashMap, error::Error, net::Ipv4Addr, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use waifud_cloudinit::Documents;
-use waifud_common::mutex::lock;
 use waifud_consensus::{Applied, Handle, ReadError};
 use waifud_hypervisor::{Domain, Hypervisor, HypervisorError};
-use waifud_macros::async_trait;
 use waifud_metadata::{
     cache::Cache,
     serve::{Guests, GuestsError},
@@ -91,7 +85,7 @@ impl ReplicaGuests {
     async fn look_up(&self, ip: Ipv4Addr) -> Result<Option<Arc<Documents>>, ReadError> {
         // Taken before the read: if the state changes during the read, the next request reads again.
         let index = self.applied.borrow().index;
-        let known = lock(&self.known).get(&ip).cloned();
+        let known = self.known.lock().get(&ip).cloned();
         let version = match &known {
             Some(Known::Guest { index: at, documents, .. }) if *at == index => return Ok(Some(Arc::clone(documents))),
             Some(Known::Nobody(since)) if since.elapsed() < NOBODY_FOR => return Ok(None),
@@ -107,7 +101,7 @@ impl ReplicaGuests {
             },
             _ => self.missing_in_replica(ip).await,
         };
-        let mut all = lock(&self.known);
+        let mut all = self.known.lock();
         let Some((version, documents)) = found else {
             all.retain(|_, known| !matches!(known, Known::Nobody(since) if since.elapsed() >= NOBODY_FOR));
             all.insert(ip, Known::Nobody(Instant::now()));

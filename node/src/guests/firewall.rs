@@ -3,6 +3,7 @@
 //! In: the recorded rules and VMs, and the hosts' networks from gossip. Out: this host's packet filter. Nothing here needs a quorum
 //! or libvirt.
 
+use async_trait::async_trait;
 use std::{
     io,
     net::Ipv4Addr,
@@ -19,7 +20,6 @@ use waifud_control::{
     further_addresses::{answers, users},
     ports::{Observed, Probe},
 };
-use waifud_macros::async_trait;
 use waifud_model::{firewall::Policy, ids::NodeId, side_files::HOST_NETWORKS, vm::Vm};
 use waifud_net::{
     NetworkLayout,
@@ -117,7 +117,7 @@ impl Keeper {
         if has_moved {
             known.hosts = hosts.clone();
             let dir = self.dir.clone();
-            let stored = waifud_tasks::spawn_blocking(move || write_json(&dir, HOST_NETWORKS.name(), &hosts)).await;
+            let stored = tokio::task::spawn_blocking(move || write_json(&dir, HOST_NETWORKS.name(), &hosts)).await;
             if let Err(error) = stored.map_err(io::Error::other).flatten() {
                 tracing::warn!(%error, "could not store the hosts' networks");
             }

@@ -301,7 +301,7 @@ impl Service {
 
 async fn listening(host: &Interfaces) -> Result<BTreeSet<Socket>, RoundError> {
     let host = host.clone();
-    Ok(waifud_tasks::spawn_blocking(move || host.listening()).await??)
+    Ok(tokio::task::spawn_blocking(move || host.listening()).await??)
 }
 
 /// The sockets of this host whose ports are forwarded. The host keeps them.

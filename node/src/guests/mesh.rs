@@ -67,7 +67,7 @@ pub(crate) async fn maintain(
     running: watch::Sender<Option<Running>>,
     stop: CancellationToken,
 ) {
-    let publisher = waifud_tasks::spawn(publish_end(settings.clone(), consensus.clone()));
+    let publisher = tokio::spawn(publish_end(settings.clone(), consensus.clone()));
     let task = MeshTask { settings, consensus, links, running, started: Instant::now() };
     while !stop.is_cancelled() {
         let Err(error) = stop.run_until_cancelled(task.run()).await.unwrap_or(Ok(())) else { break };
@@ -104,7 +104,7 @@ struct StopOnDrop(Arc<dyn Mesh>);
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         let mesh = Arc::clone(&self.0);
-        waifud_tasks::spawn(async move { mesh.stop().await });
+        tokio::spawn(async move { mesh.stop().await });
     }
 }
 

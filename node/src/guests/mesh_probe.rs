@@ -8,6 +8,7 @@
 //! needs no port or permission of its own. After the first six, Linux sends only one rejection a second, so few packets must be enough.
 
 use super::mesh::Running;
+use async_trait::async_trait;
 use futures::future::join_all;
 use std::{
     collections::BTreeSet,
@@ -19,7 +20,6 @@ use tokio::{net::UdpSocket, sync::watch, time::timeout};
 use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_consensus::Liveness;
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 use waifud_mesh::PeerStatus;
 use waifud_model::{name::NodeName, network};
 use waifud_net::OwnNetwork;

@@ -61,7 +61,7 @@ impl Finder {
         let directories = [&self.directories[..], &targets[..]].concat();
         let of_dir = |dir: PathBuf| (dir.display().to_string(), of_directory(&dir));
         let look = move || Places::from_iter(directories.into_iter().map(of_dir));
-        let mut places = waifud_tasks::spawn_blocking(look).await?;
+        let mut places = tokio::task::spawn_blocking(look).await?;
         for (access, known) in &mut self.cephs {
             if known.as_ref().is_none_or(|(_, at)| at.elapsed() > ASK_CEPH) {
                 *known = access.servers().await.map(|servers| (servers, Instant::now())).or(known.take());
@@ -70,7 +70,7 @@ impl Finder {
             let named = known.iter().flat_map(|(servers, _)| servers);
             places.insert(format!("ceph {config}"), named.map(|ip| Server(ServerKind::Ceph, *ip)).collect());
             let access = access.clone();
-            let monitors = waifud_tasks::spawn_blocking(move || access.configured_servers()).await?;
+            let monitors = tokio::task::spawn_blocking(move || access.configured_servers()).await?;
             places.insert(config, monitors.into_iter().map(|ip| Server(ServerKind::Ceph, ip)).collect());
         }
         self.looked = Some((targets, Instant::now()));

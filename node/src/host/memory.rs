@@ -6,8 +6,8 @@
 #![allow(unsafe_code, reason = "the allocator is a C library")]
 
 use std::time::Duration;
+use tokio::task::spawn_blocking;
 use waifud_consensus::Handle;
-use waifud_tasks::spawn_blocking;
 use waifud_tasks::{Next, Periodic};
 
 const RELEASE_EVERY: Duration = Duration::from_secs(20);

@@ -1,10 +1,10 @@
 //! Reboots this machine or powers it off, by the commands of the configuration. systemd lets root ask for that without a capability.
 
 use crate::config::NodeConfig;
+use async_trait::async_trait;
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, process::Stdio};
 use tokio::{process::Command, time::timeout};
 use waifud_control::ports::{HostSwitch, Switch};
-use waifud_macros::async_trait;
 use waifud_model::reboot::PATIENCE;
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl HostSwitch for Commands {
     }
 
     async fn needs_reboot(&self) -> Option<String> {
-        waifud_tasks::spawn_blocking(|| needs_reboot(Path::new("/"))).await.ok()?
+        tokio::task::spawn_blocking(|| needs_reboot(Path::new("/"))).await.ok()?
     }
 
     async fn switch(&self, switch: Switch) -> Result<(), String> {

@@ -5,18 +5,19 @@
 
 use super::{announce, findings};
 use crate::{cluster::keys::IMAGE_ROOM, host::clock};
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_control::ports::Probe;
 use waifud_gossip::membership::Gossip;
-use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, ids::NodeId, observed::image_key, template::TemplateVersion};
 use waifud_storage::{
     images::{Dependents, ImageError, ImageStore as _, Store, check_confinement},
@@ -98,7 +99,7 @@ impl BaseImageMonitor {
             };
             self.note(*version, result);
         }
-        lock(&self.failures).retain(|version, _| needed.contains(version) || held.contains(version));
+        self.failures.lock().retain(|version, _| needed.contains(version) || held.contains(version));
         self.announce(seen, needed.union(&held).copied().collect()).await
     }
 
@@ -115,7 +116,7 @@ impl BaseImageMonitor {
 
     /// Stores the result, and logs new errors.
     fn note(&self, version: Blake3, result: Result<(), String>) {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         match result {
             Ok(()) => drop(failures.remove(&version)),
             Err(error) if failures.get(&version) == Some(&error) => {}
@@ -196,7 +197,7 @@ impl BaseImageMonitor {
             let others = members.keys().filter(|node| **node != me);
             others.filter(|node| observations.get(*node).is_some_and(|o| o.get(&key).is_some())).count()
         };
-        let failures = lock(&self.failures).clone();
+        let failures = self.failures.lock().clone();
         let mut images = Vec::new();
         for (version, disks) in dependents.disks {
             let record = templates.iter().find(|template| template.image() == version);

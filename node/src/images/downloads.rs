@@ -1,9 +1,9 @@
 //! Gives the web crate the store's downloads, and carries their progress through gossip.
 
 use super::{WebImages, explain};
+use async_trait::async_trait;
 use tokio::sync::watch;
 use waifud_control::ports::{Downloads, ImportError, Imported};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, TaskId},
     template::{Progress, RemoteFile, RemoteHead, Validator},

@@ -14,21 +14,18 @@ pub(crate) use garbage::Collector;
 pub(crate) use second_copies::ImageCopier;
 
 use crate::host::random;
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex},
-};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, sync::Arc};
 use tokio::sync::watch;
 use waifud_api::vm::Fetching;
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_control::ports::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 use waifud_gossip::{
     membership::Gossip,
     peers::{PeerStream, Peers, Protocol, Service},
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
     digest::Blake3,
@@ -138,10 +135,10 @@ impl Images for WebImages {
     async fn copy_here(&self, wanted: &TemplateVersion) -> Copying {
         let version = wanted.image();
         if self.store.present(version).await {
-            lock(&self.copies).remove(&version);
+            self.copies.lock().remove(&version);
             return Copying::Done;
         }
-        let mut copies = lock(&self.copies);
+        let mut copies = self.copies.lock();
         match copies.get(&version).cloned() {
             Some(None) => {}
             Some(Some(error)) => {
@@ -152,13 +149,13 @@ impl Images for WebImages {
                 copies.insert(version, None);
                 let (store, gossip, copies) = (self.store.clone(), self.gossip.clone(), self.copies.clone());
                 let wanted = wanted.clone();
-                waifud_tasks::spawn(async move {
+                tokio::spawn(async move {
                     match store.ensure(&wanted).await {
                         Ok(_) => {
                             announce(&gossip, version);
-                            lock(&copies).remove(&version);
+                            copies.lock().remove(&version);
                         }
-                        Err(error) => drop(lock(&copies).insert(version, Some(chain(&error)))),
+                        Err(error) => drop(copies.lock().insert(version, Some(chain(&error)))),
                     }
                 });
             }

@@ -10,6 +10,7 @@ use super::{
     tailscale_certificate::TailscaleCertificate,
 };
 use crate::{cluster::https_ca::HttpsCas, config::Config};
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::{
     ServerConfig,
@@ -22,12 +23,12 @@ use std::{
     collections::BTreeSet,
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_consensus::state::{ReadError, View};
 use waifud_gossip::{PeerTableWatch, membership::Gossip};
 use waifud_model::{ca::CertificateAuthority, forward::ForwardTarget, ids::NodeId, node::Node};
@@ -189,7 +190,7 @@ impl Signed {
         if let Some(trusted) = name.and_then(|name| self.tailscale.for_name(name)) {
             return trusted;
         }
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         let address = self.table.borrow().get(&self.node.id).map_or(current.address, |this| this.addr.ip());
         let floating = **self.floating.borrow();
         let is_due =

@@ -1,6 +1,7 @@
 //! The operator's certificate for HTTPS (`tls_cert`). Its files are read again and again, so that a renewal needs no restart.
 
 use crate::config::Config;
+use parking_lot::Mutex;
 use rustls::{
     client::verify_server_name,
     crypto::ring,
@@ -11,10 +12,10 @@ use rustls::{
 use std::{
     fs, io,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
-use waifud_common::{mutex::lock, text::decode};
+use waifud_common::text::decode;
 use waifud_tasks::{Next, Periodic};
 use x509_parser::certificate::X509Certificate;
 
@@ -50,17 +51,17 @@ impl OwnCertificate {
     }
 
     pub(super) fn current(&self) -> Option<Arc<CertifiedKey>> {
-        lock(&self.current).clone()
+        self.current.lock().clone()
     }
 
     /// Never returns. While the files cannot be used, as in the middle of a renewal, the last certificate stays. The doctor reports that.
     pub(crate) async fn follow(self, periodic: Periodic) {
         let round = async move || {
             let files = self.files.clone();
-            let Ok(new) = waifud_tasks::spawn_blocking(move || read(&files)).await? else { return Ok(Next::Interval) };
+            let Ok(new) = tokio::task::spawn_blocking(move || read(&files)).await? else { return Ok(Next::Interval) };
             if self.current().is_none_or(|old| old.cert != new.cert && (is_valid(&new) || !is_valid(&old))) {
                 tracing::info!(file = %self.files[0].display(), "using the renewed certificate for HTTPS");
-                *lock(&self.current) = Some(new);
+                *self.current.lock() = Some(new);
             }
             Ok(Next::Interval)
         };

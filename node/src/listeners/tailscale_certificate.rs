@@ -1,15 +1,12 @@
 //! The certificate that tailscaled gets for this machine's name in its network. Browsers trust it.
 
+use parking_lot::Mutex;
 use rustls::{
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     sign::CertifiedKey,
 };
-use std::{
-    error::Error,
-    sync::{Arc, Mutex},
-};
-use waifud_common::mutex::lock;
+use std::{error::Error, sync::Arc};
 use waifud_net::Tailscale;
 
 type Named = (String, Arc<CertifiedKey>);
@@ -20,12 +17,12 @@ pub(crate) struct TailscaleCertificate(Arc<Mutex<Option<Named>>>);
 
 impl TailscaleCertificate {
     pub(crate) fn name(&self) -> Option<String> {
-        lock(&self.0).as_ref().map(|(name, _)| name.clone())
+        self.0.lock().as_ref().map(|(name, _)| name.clone())
     }
 
     /// The certificate, if a client has asked for its name. Other clients may have pinned the cluster's CA.
     pub(crate) fn for_name(&self, asked: &str) -> Option<Arc<CertifiedKey>> {
-        lock(&self.0).as_ref().filter(|(name, _)| name.eq_ignore_ascii_case(asked)).map(|(_, key)| key.clone())
+        self.0.lock().as_ref().filter(|(name, _)| name.eq_ignore_ascii_case(asked)).map(|(_, key)| key.clone())
     }
 
     /// Asks tailscaled again, which also renews the certificate. After a failure, the last one stays in use.
@@ -39,7 +36,7 @@ impl TailscaleCertificate {
             }
             None => None,
         };
-        *lock(&self.0) = found;
+        *self.0.lock() = found;
         Ok(())
     }
 }

@@ -2,9 +2,9 @@
 //! In: a script from a test or a simulation. Out: the effect on the next call of an operation. It uses no randomness and only tokio's
 //! clock, so that the same script always gives the same run. Only fakes may use it.
 
-use std::{collections::BTreeMap, fmt::Debug, io, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt::Debug, io, time::Duration};
 use tokio::sync::watch;
-use waifud_common::mutex::lock;
 
 /// The script of one fake. `O` names its operations.
 #[derive(Debug)]
@@ -22,12 +22,12 @@ impl<O> Default for Faults<O> {
 
 impl<O: Ord + Copy + Debug> Faults<O> {
     pub fn fail(&self, operation: O, times: u32) {
-        lock(&self.failures).insert(operation, times);
+        self.failures.lock().insert(operation, times);
     }
 
     /// Calls of `operation` take this long from now on, by tokio's clock.
     pub fn delay(&self, operation: O, by: Duration) {
-        lock(&self.slow).insert(operation, by);
+        self.slow.lock().insert(operation, by);
     }
 
     /// Calls of `operation` do not return until [`Self::release`].
@@ -41,20 +41,20 @@ impl<O: Ord + Copy + Debug> Faults<O> {
     }
 
     pub fn heal(&self) {
-        lock(&self.failures).clear();
-        lock(&self.slow).clear();
+        self.failures.lock().clear();
+        self.slow.lock().clear();
         self.hanging.send_replace(Vec::new());
     }
 
     /// Applies the script to a call of `operation`, before it does its work.
     pub async fn meet(&self, operation: O) -> io::Result<()> {
-        let delay = lock(&self.slow).get(&operation).copied();
+        let delay = self.slow.lock().get(&operation).copied();
         if let Some(delay) = delay {
             tokio::time::sleep(delay).await;
         }
         // The sender lives in `self`, so waiting cannot end with an error.
         self.hanging.subscribe().wait_for(|hanging| !hanging.contains(&operation)).await.ok();
-        match lock(&self.failures).get_mut(&operation) {
+        match self.failures.lock().get_mut(&operation) {
             Some(left) if *left > 0 => {
                 *left -= 1;
                 Err(io::Error::other(format!("injected fault in {operation:?}")))

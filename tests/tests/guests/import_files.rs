@@ -8,8 +8,9 @@ use super::{
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, channel::mpsc};
+use parking_lot::Mutex;
 use serde_json::json;
-use std::{io, path::Path, process::Command, sync::Mutex};
+use std::{io, path::Path, process::Command};
 use tokio::task::JoinHandle;
 use waifud_api::{
     client::ClientError,
@@ -91,7 +92,7 @@ impl Begun {
         let header = BlockHeader { file: 0, length: 1, offset: 0 };
         blocks.unbounded_send(Ok([&header.to_bytes()[..], b"x"].concat().into()))?;
         let body = Mutex::new(Some(body));
-        let open = move || futures::stream::iter(body.lock().ok().and_then(|mut body| body.take())).flatten().boxed();
+        let open = move || futures::stream::iter(body.lock().take()).flatten().boxed();
         let (client, before) = (cluster.client(node), stored(cluster).len());
         let answer = tokio::spawn(async move { client.import_vm(&import, open).await.map(drop) });
         has_files(cluster, before + 1, "").await?;

@@ -17,10 +17,11 @@ use axum::{
 };
 use fake::{Fake, Seen, config, problem};
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -94,7 +95,7 @@ async fn write_without_leader_is_retried_with_same_key() {
     let keys = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&keys);
     let create = move |headers: HeaderMap| async move {
-        let mut seen = seen.lock().unwrap();
+        let mut seen = seen.lock();
         seen.push(headers[headers::IDEMPOTENCY_KEY].to_str().unwrap().to_owned());
         if seen.len() < 3 { problem(ProblemCode::NoLeaderYet) } else { Json(fake::created()).into_response() }
     };
@@ -103,7 +104,7 @@ async fn write_without_leader_is_retried_with_same_key() {
     let key: IdempotencyKey = "my-key".parse().unwrap();
     let created = client.create_vm(&fake::request(), &key).await.unwrap();
     assert_eq!(created.value.vm.name.as_str(), "web-1");
-    assert_eq!(*keys.lock().unwrap(), ["my-key"; 3]);
+    assert_eq!(*keys.lock(), ["my-key"; 3]);
 }
 
 #[tokio::test]
@@ -138,14 +139,14 @@ async fn interrupted_write_is_retried_elsewhere_with_same_key() {
     let keys = Arc::new(Mutex::new(Vec::new()));
     let kept = Arc::clone(&keys);
     let create = move |headers: HeaderMap| async move {
-        kept.lock().unwrap().push(headers[headers::IDEMPOTENCY_KEY].to_str().unwrap().to_owned());
+        kept.lock().push(headers[headers::IDEMPOTENCY_KEY].to_str().unwrap().to_owned());
         Json(fake::created())
     };
     let healthy = Fake::serve(Router::new().route(paths::VMS, post(create))).await;
     let client = Client::new(config(&[broken.endpoint(), healthy.endpoint()])).unwrap();
     client.create_vm(&fake::request(), &"once".parse().unwrap()).await.unwrap();
-    assert_eq!(*keys.lock().unwrap(), ["once"]);
-    assert!(seen.lock().unwrap()[0].contains("idempotency-key: once"));
+    assert_eq!(*keys.lock(), ["once"]);
+    assert!(seen.lock()[0].contains("idempotency-key: once"));
 }
 
 #[tokio::test]
@@ -168,7 +169,7 @@ async fn client_reads_its_own_writes() {
     let index = Arc::new(Mutex::new(Vec::new()));
     let asked = Arc::clone(&index);
     let list = move |headers: HeaderMap| async move {
-        asked.lock().unwrap().push(headers.get(headers::INDEX).map(|v| v.to_str().unwrap().to_owned()));
+        asked.lock().push(headers.get(headers::INDEX).map(|v| v.to_str().unwrap().to_owned()));
         (
             [(headers::INDEX, "41"), (headers::AGE, "250"), (headers::STALE, "no_quorum"), (headers::ETAG, "\"3\"")],
             Json(json!([])),
@@ -180,7 +181,7 @@ async fn client_reads_its_own_writes() {
     client.vms(&Filter::default()).await.unwrap();
     client.create_vm(&fake::request(), &IdempotencyKey::random()).await.unwrap();
     let answer = client.clone().vms(&Filter::default()).await.unwrap();
-    assert_eq!(*index.lock().unwrap(), [None, Some("42".to_owned())]);
+    assert_eq!(*index.lock(), [None, Some("42".to_owned())]);
     assert_eq!(answer.freshness.age, Some(Duration::from_millis(250)));
     assert_eq!(answer.freshness.stale.as_deref(), Some("no_quorum"));
     assert_eq!(answer.freshness.generation.map(|g| g.0), Some(3));

@@ -4,12 +4,12 @@
 //! VMs, so that a move does not begin the count again.
 
 use crate::{Control, ports::Probe, propose::Author};
+use async_trait::async_trait;
 use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, side_file::write_json};
 use waifud_consensus::{Handle, ReadError, recover::takeovers};
-use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     expiry::Expiry,
@@ -89,7 +89,7 @@ impl Counter {
     async fn save(&mut self) {
         self.saved = Instant::now();
         let (dir, counts) = (self.dir.clone(), self.counts.clone());
-        let stored = waifud_tasks::spawn_blocking(move || write_json(&dir, EXPIRIES.name(), &counts)).await;
+        let stored = tokio::task::spawn_blocking(move || write_json(&dir, EXPIRIES.name(), &counts)).await;
         if let Err(error) = stored.map_err(io::Error::other).flatten() {
             tracing::warn!(%error, "could not store how long VMs have left");
         }

@@ -5,13 +5,9 @@ use crate::{
     power::Power,
     templates::upstreams::Upstreams,
 };
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use waifud_api::problem::Problem;
-use waifud_common::opaque::Opaque;
 use waifud_consensus::Handle;
 use waifud_model::{
     ids::{NodeId, VmId},
@@ -19,7 +15,7 @@ use waifud_model::{
 };
 use waifud_tasks::{Periodic, Tasks};
 
-pub type Control = Opaque<Parts>;
+pub type Control = Arc<Parts>;
 
 #[derive(Debug, Clone)]
 pub struct Parts {

@@ -23,7 +23,6 @@ use http::{Request, Response};
 use metrics::Metrics;
 use rates::Rates;
 use std::{ops::Deref, sync::Arc};
-use waifud_common::opaque::Opaque;
 use waifud_control::{
     Control,
     ports::{CaGenerator, Consoles, Disks, Domains, GuestAgents, HostHardware, JoinTokens},
@@ -31,7 +30,7 @@ use waifud_control::{
 use waifud_model::ids::NodeId;
 
 /// Each layer of each route keeps a clone, and makes more for every request.
-pub type App = Opaque<Parts>;
+pub type App = Arc<Parts>;
 
 /// Everything that the router needs.
 #[derive(Debug, Clone)]

@@ -1,16 +1,16 @@
 //! The VMs that this node has placed and the cluster has not recorded yet. Without them, requests at the same moment would
 //! all choose the same node. Those that do choose the same one share the question whether it answers.
 
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Weak,
         atomic::{AtomicU32, Ordering},
     },
 };
 use tokio::sync::OnceCell;
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
     labels::Labels,
@@ -40,13 +40,13 @@ pub(crate) struct Turn<'a> {
 impl Placing {
     /// Must be called before the state is read.
     pub(crate) fn begin(&self, vm: VmId) -> Turn<'_> {
-        Turn { placing: self, vm, earlier: lock(&self.placed).clone(), beside: AtomicU32::new(0) }
+        Turn { placing: self, vm, earlier: self.placed.lock().clone(), beside: AtomicU32::new(0) }
     }
 
     /// Waits for the node's answer to a question that is still open, and otherwise runs `ask`.
     pub(crate) async fn answers(&self, node: NodeId, ask: impl Future<Output = bool>) -> bool {
         let question = {
-            let mut questions = lock(&self.questions);
+            let mut questions = self.questions.lock();
             let open = questions.get(&node).and_then(Weak::upgrade).filter(|question| !question.initialized());
             let question = open.unwrap_or_default();
             questions.insert(node, Arc::downgrade(&question));
@@ -64,7 +64,7 @@ impl Turn<'_> {
         spec: &VmSpec,
         candidates: &[Candidate],
     ) -> Result<Decision, PlacementError> {
-        let mut placed = lock(&self.placing.placed);
+        let mut placed = self.placing.placed.lock();
         placed.remove(&self.vm);
         let mut loaded = candidates.to_vec();
         let earlier = self.earlier.iter().filter(|(vm, _)| !placed.contains_key(vm));
@@ -126,7 +126,7 @@ fn any_equal(best: Decision, request: &Request, candidates: &[Candidate], vm: Vm
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        lock(&self.placing.placed).remove(&self.vm);
+        self.placing.placed.lock().remove(&self.vm);
     }
 }
 

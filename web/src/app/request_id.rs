@@ -46,7 +46,7 @@ pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
             None => work.await,
         }
     };
-    waifud_tasks::spawn(work.in_current_span());
+    tokio::spawn(work.in_current_span());
 }
 
 /// Waits for `work`, which goes on if the client leaves.

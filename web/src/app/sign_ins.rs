@@ -1,9 +1,9 @@
 //! The sign-ins and the codes that wait on this node. Anyone can begin one, so they are only in memory, and limited.
 
-use std::{net::IpAddr, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{net::IpAddr, time::Duration};
 use tokio::time::Instant;
 use waifud_api::sso::WaitingLogin;
-use waifud_common::mutex::lock;
 
 /// Long enough to find one's second factor.
 pub(crate) const WAITS_FOR: Duration = Duration::from_mins(10);
@@ -65,8 +65,8 @@ impl<T> std::fmt::Debug for Waiting<T> {
 }
 
 impl<T> Waiting<T> {
-    fn current(&self) -> std::sync::MutexGuard<'_, Vec<Entry<T>>> {
-        let (mut all, now) = (lock(&self.0), Instant::now());
+    fn current(&self) -> parking_lot::MutexGuard<'_, Vec<Entry<T>>> {
+        let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|entry| entry.ends > now);
         all
     }

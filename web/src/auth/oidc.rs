@@ -338,7 +338,7 @@ fn secure(text: &str) -> Result<Url, OidcError> {
 
 async fn client(ca: Option<String>) -> Result<Client, String> {
     // This reads the host's trust store.
-    let tls = waifud_tasks::spawn_blocking(move || trusting(ca.as_deref().map(str::as_bytes))).await;
+    let tls = tokio::task::spawn_blocking(move || trusting(ca.as_deref().map(str::as_bytes))).await;
     let builder = Client::builder()
         .tls_backend_preconfigured(tls.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?)
         .user_agent(concat!("waifud/", env!("CARGO_PKG_VERSION")))

@@ -90,7 +90,7 @@ pub(crate) async fn pass_whole(
         let (Some(viewer), Some(owners)) = (viewer, owners) else {
             return Err(ControlError::Internal("a connection that cannot be upgraded was").into());
         };
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             match tokio::try_join!(viewer, owners) {
                 Ok((viewer, owners)) => carry(viewer, owners).await,
                 Err(error) => tracing::debug!(%error, "an upgrade failed"),

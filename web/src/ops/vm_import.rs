@@ -8,16 +8,12 @@ use super::{
 };
 use crate::{app::App, caller::Caller, problem::Failure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use std::{
-    collections::BTreeMap,
-    net::Ipv4Addr,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 use waifud_api::{
     import::{DiskFile, VmImport},
     vm as wire,
 };
-use waifud_common::mutex::lock;
 use waifud_consensus::state::VmBrief;
 use waifud_control::{
     error::ControlError,
@@ -180,11 +176,11 @@ pub(crate) async fn run(
     let sorter = Arc::clone(&firmware);
     // An empty block in the place of one that is taken out shows that the sender is still there.
     let blocks = blocks
-        .map_ok(move |block| lock(&sorter).sort(block).unwrap_or(DiskBlock { file: 0, offset: 0, bytes: Vec::new() }));
+        .map_ok(move |block| sorter.lock().sort(block).unwrap_or(DiskBlock { file: 0, offset: 0, bytes: Vec::new() }));
     let write_disks = async {
         let import = async {
             app.storage.import(planned.id, DiskSet::of(&planned), files, blocks.boxed()).await?;
-            let files = std::mem::take(&mut *lock(&firmware)).files();
+            let files = std::mem::take(&mut *firmware.lock()).files();
             let kept = match files {
                 Ok((variables, tpm)) if variables.is_empty() && tpm.is_empty() => Ok(()),
                 Ok((variables, tpm)) => app.storage.import_firmware(planned.id, variables, tpm).await,

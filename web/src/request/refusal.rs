@@ -15,11 +15,8 @@ use axum::{
 };
 use bytes::BytesMut;
 use http_body_util::BodyExt as _;
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
-use waifud_common::mutex::lock;
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use waifud_control::error::ControlError;
 
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
@@ -38,7 +35,7 @@ pub(crate) async fn confirm_after(State(app): State<App>, request: Request, next
     let read = Arc::new(Mutex::new(BytesMut::new()));
     let copy = Arc::clone(&read);
     let body = body.map_frame(move |frame| {
-        lock(&copy).extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        copy.lock().extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         frame
     });
     let response = next.clone().run(Request::from_parts(parts.clone(), Body::new(body))).await;
@@ -51,7 +48,7 @@ pub(crate) async fn confirm_after(State(app): State<App>, request: Request, next
     if app.consensus.applied().borrow().index == before {
         return response;
     }
-    let body = lock(&read).split().freeze();
+    let body = read.lock().split().freeze();
     next.run(Request::from_parts(parts, body.into())).await
 }
 

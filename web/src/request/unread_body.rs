@@ -10,12 +10,8 @@ use axum::{
     extract::Request,
 };
 use futures::{StreamExt as _, stream};
-use std::{
-    sync::{Arc, Mutex},
-    task::Poll,
-    time::Duration,
-};
-use waifud_common::mutex::lock;
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 
 /// How many bytes are read. Programs that send their whole request before they read the answer get it up to this size.
 /// Reading costs no memory, and the client could send as much in new requests.
@@ -36,24 +32,21 @@ impl UnreadBody {
         let (parts, body) = request.into_parts();
         let shared = Arc::new(Mutex::new(body.into_data_stream()));
         let lent = Arc::clone(&shared);
-        let body = stream::poll_fn(move |context| match lent.lock() {
-            Ok(mut body) => body.poll_next_unpin(context),
-            Err(_) => Poll::Ready(None),
-        });
+        let body = stream::poll_fn(move |context| lent.lock().poll_next_unpin(context));
         (Self(Some(shared)), Request::from_parts(parts, Body::from_stream(body)))
     }
 
     /// Reads the rest of the body in the background, within the limits. Call this when the answer is ready.
     pub(crate) fn drain(self) {
         if let Some(body) = self.0 {
-            waifud_tasks::spawn(tokio::time::timeout(TIMEOUT, discard(body)));
+            tokio::spawn(tokio::time::timeout(TIMEOUT, discard(body)));
         }
     }
 }
 
 async fn discard(body: Arc<Mutex<BodyDataStream>>) {
     let mut left = BYTES;
-    while let Some(Ok(chunk)) = std::future::poll_fn(|context| lock(&body).poll_next_unpin(context)).await {
+    while let Some(Ok(chunk)) = std::future::poll_fn(|context| body.lock().poll_next_unpin(context)).await {
         left = left.saturating_sub(chunk.len());
         if left == 0 {
             return;

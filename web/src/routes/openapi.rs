@@ -52,7 +52,7 @@ fn render(app: &App) -> Option<Bytes> {
 }
 
 pub(super) async fn serve(_: Viewer, State(app): State<App>) -> Result<impl IntoResponse, Failure> {
-    let document = waifud_tasks::spawn_blocking(move || RENDERED.get_or_init(|| render(&app)).clone()).await;
+    let document = tokio::task::spawn_blocking(move || RENDERED.get_or_init(|| render(&app)).clone()).await;
     let document =
         document.ok().flatten().ok_or(ControlError::Internal("the OpenAPI document could not be written"))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], document))

@@ -23,7 +23,8 @@ use axum::{
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::io::AsyncWriteExt as _;
 use waifud_api::{
     headers::OCTET_STREAM,
@@ -32,7 +33,6 @@ use waifud_api::{
     problem::ProblemCode,
     vm::Vm,
 };
-use waifud_common::mutex::lock;
 use waifud_control::{error::ControlError, ports::draw};
 use waifud_import::{Error, Machine, Plan};
 use waifud_model::{level, size::ByteSize};
@@ -138,7 +138,7 @@ pub(super) async fn import(
         *request.uri_mut() = Uri::from_static(paths::IMPORTS);
         *request.headers_mut() = headers;
         let answer = imports::import(Operator(caller.clone()), State(app.clone()), request).await;
-        if let Some(error) = lock(&damage.0).take() {
+        if let Some(error) = damage.0.lock().take() {
             return Err(refused(error));
         }
         if answer.as_ref().is_ok_and(|answer| answer.status().is_success()) {
@@ -153,7 +153,7 @@ async fn read(app: &App, caller: &Caller, wanted: UploadImport) -> Result<(Machi
     let files: Option<_> = wanted.uploads.iter().map(|id| app.uploads.open(id, &caller.actor)).collect();
     let why = || "this node no longer has one of the files; upload them again".to_owned();
     let files = files.ok_or_else(|| ControlError::Field { field: "uploads", why: why() })?;
-    let read = waifud_tasks::spawn_blocking(move || {
+    let read = tokio::task::spawn_blocking(move || {
         let mut machine = waifud_import::read_uploads(files, &wanted.without_disks)?;
         Plan::new(&mut machine, wanted.choices).map(|plan| (machine, plan))
     });
@@ -199,6 +199,6 @@ impl waifud_import::Progress for Damage {
     fn read(&self, _: u64, _: u64) {}
 
     fn ended(&self, result: Result<(), Error>) {
-        *lock(&self.0) = result.err();
+        *self.0.lock() = result.err();
     }
 }

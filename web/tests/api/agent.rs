@@ -73,7 +73,7 @@ async fn files_pass_through_any_node() {
         let path = format!("/api/v1/vms/vm-{vm}/file?path=/srv/a%20%26%20b-{writer}");
         let written = cluster.nodes[writer].call(put(&format!("{path}&mode=640"), contents.clone())).await;
         assert_eq!(written.status, StatusCode::NO_CONTENT, "{}", written.text());
-        let file = cluster.nodes[vm].agents.files.lock().unwrap()[&format!("/srv/a & b-{writer}")].clone();
+        let file = cluster.nodes[vm].agents.files.lock()[&format!("/srv/a & b-{writer}")].clone();
         assert!(file == (Some(0o640), contents.clone()), "{:?}, {} bytes", file.0, file.1.len());
         let read = cluster.nodes[reader].get(&path).await;
         assert_eq!((read.status, read.header("x-content-type-options")), (StatusCode::OK, "nosniff"));
@@ -93,7 +93,7 @@ async fn refusals_of_the_agent_have_a_remedy() {
         (|| AgentError::Refused("write: No space left on device".to_owned()), ProblemCode::DiskFull),
     ];
     for (refusal, code) in refusals {
-        *cluster.nodes[1].agents.refuses.lock().unwrap() = Some(refusal);
+        *cluster.nodes[1].agents.refuses.lock() = Some(refusal);
         for node in &cluster.nodes[..2] {
             let path = "/api/v1/vms/vm-1/file?path=/a";
             for request in [
@@ -213,7 +213,7 @@ async fn every_node_shows_the_agent_of_a_running_vm() {
     let cluster = start().await;
     let vm: Vm = serde_json::from_value(cluster.nodes[0].get("/api/v1/vms/vm-1").await.json()).unwrap();
     let agent = GuestAgent { answers: true, version: Some("7.2.0".to_owned()), blocks: vec!["guest-exec".to_owned()] };
-    *cluster.nodes[1].agents.info.lock().unwrap() = Some(agent.clone());
+    *cluster.nodes[1].agents.info.lock() = Some(agent.clone());
     for node in &cluster.nodes {
         assert!(node.get("/api/v1/vms/vm-1").await.json()["status"]["agent"].is_null(), "the guest does not run");
     }

@@ -113,7 +113,7 @@ async fn reads_work_and_writes_fail_without_quorum() {
         |answer: &Answer| -> Vec<String> { answer.problem().errors.into_iter().map(|error| error.field).collect() };
     assert_eq!(reasons(&answers[4])[0], "quorum");
     assert_eq!(node.get("/healthz").await.status, 200, "a node without quorum must not be restarted");
-    assert!(!node.images.held.lock().unwrap().contains(&waifud_model::digest::Blake3::of(b"bytes")));
+    assert!(!node.images.held.lock().contains(&waifud_model::digest::Blake3::of(b"bytes")));
 
     let advice = node.get("/api/v1/cluster").await.json()["advice"].clone();
     expect![[r#"

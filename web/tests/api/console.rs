@@ -145,9 +145,9 @@ async fn console_sessions_are_audited_on_every_node() {
 
     // Neither of these requests opens a console.
     refused(n3, token::Role::Viewer, handshake("/api/v1/vms/vm-1/console")).await;
-    *n2.consoles.answers.lock().unwrap() = Answers::Off;
+    *n2.consoles.answers.lock() = Answers::Off;
     refused(n3, token::Role::Operator, handshake("/api/v1/vms/vm-1/console")).await;
-    *n2.consoles.answers.lock().unwrap() = Answers::Opens;
+    *n2.consoles.answers.lock() = Answers::Opens;
 
     // The owner is n2. A repeated idempotency key does not hide the second session.
     for count in [1, 2] {
@@ -311,11 +311,11 @@ async fn unavailable_console_fails_with_its_reason() {
         }
     };
     for owner in [0, 1] {
-        *cluster.nodes[owner].consoles.answers.lock().unwrap() = Answers::Off;
+        *cluster.nodes[owner].consoles.answers.lock() = Answers::Off;
         fails(owner, ProblemCode::NotRunning).await;
-        *cluster.nodes[owner].consoles.answers.lock().unwrap() = Answers::Hangs;
+        *cluster.nodes[owner].consoles.answers.lock() = Answers::Hangs;
         fails(owner, ProblemCode::Busy).await;
-        *cluster.nodes[owner].consoles.answers.lock().unwrap() = Answers::Opens;
+        *cluster.nodes[owner].consoles.answers.lock() = Answers::Opens;
     }
     // Without quorum, a node still opens consoles of its own VMs and reports that other owners are unreachable.
     cluster.cut();

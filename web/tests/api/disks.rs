@@ -37,7 +37,7 @@ async fn undelete_restores_the_vm_through_any_node() {
     let node = Actor::Node(owner.app.node);
     owner.consensus.linearize(Duration::from_secs(10)).await.unwrap();
     let vm = owner.consensus.read(move |view| view.vm(id)).await.unwrap().unwrap();
-    owner.disks.files.lock().unwrap().push(disk("n2", &vm, HostDisk::USED));
+    owner.disks.files.lock().push(disk("n2", &vm, HostDisk::USED));
     let listed = asked.get("/api/v1/disks").await.json();
     assert_eq!((&listed["silent"], &listed["disks"][0]["standing"]), (&json!([]), &json!("used")));
     let path = format!("/api/v1/disks/n2/{id}.qcow2");
@@ -47,17 +47,17 @@ async fn undelete_restores_the_vm_through_any_node() {
     owner.propose_as(node.clone(), &format!("{id} is gone"), Command::ConfirmVmGone { vm: id }).await;
     let unknown = asked.post("/api/v1/vms/web-1/undelete", "").await;
     assert_eq!((unknown.status.as_u16(), unknown.problem().code.as_str()), (404, "no_such_vm"));
-    *owner.disks.files.lock().unwrap() = vec![disk("n2", &vm, HostDisk::DELETED)];
-    owner.disks.deleted.lock().unwrap().insert(id, vm.clone());
+    *owner.disks.files.lock() = vec![disk("n2", &vm, HostDisk::DELETED)];
+    owner.disks.deleted.lock().insert(id, vm.clone());
     let back = asked.post("/api/v1/vms/web-1/undelete", "").await;
     assert_eq!(back.status.as_u16(), 201, "{}", back.text());
     for field in ["id", "ip", "node", "desired", "disk"] {
         assert_eq!(back.json()[field], created["vm"][field], "{field}");
     }
 
-    *owner.disks.files.lock().unwrap() = vec![disk("n2", &vm, HostDisk::UNCLAIMED)];
+    *owner.disks.files.lock() = vec![disk("n2", &vm, HostDisk::UNCLAIMED)];
     assert_eq!(asked.call(delete(&path)).await.status, 204);
-    assert!(owner.disks.files.lock().unwrap().is_empty());
+    assert!(owner.disks.files.lock().is_empty());
     let audit = asked.get("/api/v1/audit").await;
     assert!(audit.text().contains("delete_disk"), "{}", audit.text());
     cluster.isolate(2);

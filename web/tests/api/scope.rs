@@ -539,5 +539,5 @@ async fn forwarded_requests_keep_the_scope() {
         assert_eq!(stopped.status, StatusCode::OK, "{}", stopped.text());
     }
     let alone = [(vms[0].id, Desired::Stopped, None); 2];
-    assert_eq!(*owner.reconciler.alone.lock().unwrap(), alone);
+    assert_eq!(*owner.reconciler.alone.lock(), alone);
 }

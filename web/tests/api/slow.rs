@@ -69,9 +69,9 @@ async fn slow_upload_succeeds_and_stalled_upload_fails() {
     let (answer, took) = send(&cluster, path, "application/octet-stream", 3, half, false).await;
     assert_eq!(code(answer).await, "invalid");
     assert!((105..107).contains(&took.as_secs()), "thirty seconds after the last byte: {took:?}");
-    assert!(cluster.nodes[0].images.held.lock().unwrap().len() == 1, "nothing of the upload is kept");
+    assert!(cluster.nodes[0].images.held.lock().len() == 1, "nothing of the upload is kept");
     // The upload takes ten times the idle limit, but it is never idle for so long, so it succeeds.
     let (_, took) = send(&cluster, path, "application/octet-stream", 12, half, true).await;
     assert!(took >= 12 * half, "{took:?}");
-    assert_eq!(cluster.nodes[0].images.held.lock().unwrap().len(), 2);
+    assert_eq!(cluster.nodes[0].images.held.lock().len(), 2);
 }

@@ -55,7 +55,7 @@ async fn begin(node: &Node, provider: &Provider) -> Begun {
 
 impl Begun {
     async fn finish(&self, node: &Node, provider: &Provider, id_token: String) -> Answer {
-        provider.answers.lock().unwrap().id_token = id_token;
+        provider.answers.lock().id_token = id_token;
         let body = json!({ "query": format!("code=good&state={}", self.state) }).to_string();
         send(node, "POST", "/api/v1/sign-in/finish", &[OWN, ("cookie", &self.cookie)], &body).await
     }
@@ -81,7 +81,7 @@ async fn only_a_genuine_id_token_signs_in() {
     let (cluster, provider) = set_up(1, &key).await;
     let node = &cluster.nodes[0];
     let now = node.app.clock.now().0 / 1000;
-    provider.answers.lock().unwrap().userinfo = json!({ "sub": "7", "email": "lead@example.org" });
+    provider.answers.lock().userinfo = json!({ "sub": "7", "email": "lead@example.org" });
     let mut outcomes = String::new();
     for changes in [
         json!({}),
@@ -121,7 +121,7 @@ async fn only_a_genuine_id_token_signs_in() {
     let without_signature = |claims: &mut Value| key.sign("ES256", claims).rsplit_once('.').unwrap().0.to_owned() + ".";
     outcomes += &outcome(&sign_in(node, &provider, without_signature).await);
     outcomes += &outcome(&sign_in(node, &provider, |_| earlier).await);
-    provider.answers.lock().unwrap().keys = other.public();
+    provider.answers.lock().keys = other.public();
     outcomes += &outcome(&sign_in(node, &provider, |claims| other.sign("ES256", claims)).await);
     expect![[r#"
         lead
@@ -252,7 +252,7 @@ async fn unverified_address_admits_nobody() {
         (None, Some(false), false),
     ] {
         let userinfo = key.sign("ES256", &json!({ "sub": "7", "email_verified": in_userinfo }));
-        provider.answers.lock().unwrap().userinfo = userinfo.into();
+        provider.answers.lock().userinfo = userinfo.into();
         let token = |claims: &mut Value| {
             claims["email"] = json!("boss@example.org");
             claims.as_object_mut().unwrap().extend(in_token.map(|value| ("email_verified".to_owned(), value)));

@@ -71,12 +71,12 @@ async fn answer_names_the_copies_of_a_new_image() {
     let cluster = Cluster::start(2).await;
     let node = &cluster.nodes[0];
     let nodes = BTreeSet::from([node_id(1), node_id(2)]);
-    *node.images.copies.lock().unwrap() = ImageCopies { nodes, missing: None };
+    *node.images.copies.lock() = ImageCopies { nodes, missing: None };
     let added = node.upload("debian-12", b"first").await.json();
     assert_eq!((&added["nodes"], added.get("warnings")), (&serde_json::json!(["n1", "n2"]), None));
 
     let missing = Some("no other node is alive".to_owned());
-    *node.images.copies.lock().unwrap() = ImageCopies { missing, nodes: [node_id(1)].into() };
+    *node.images.copies.lock() = ImageCopies { missing, nodes: [node_id(1)].into() };
     let added = node.upload("debian-12", b"second").await.json();
     assert_eq!(added["nodes"], serde_json::json!(["n1"]));
     assert_eq!(added["warnings"], serde_json::json!(["only n1 has the image so far: no other node is alive"]));
@@ -86,7 +86,7 @@ async fn answer_names_the_copies_of_a_new_image() {
 async fn rejected_image_is_not_kept() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    let held = node.images.held.lock().unwrap().clone();
+    let held = node.images.held.lock().clone();
     let wrong = "0".repeat(64);
     let upload = |query: &str, kind: &str, body: &'static str| {
         let request = Request::post(format!("/api/v1/templates/other/versions{query}")).header("content-type", kind);
@@ -123,7 +123,7 @@ async fn rejected_image_is_not_kept() {
         400 invalid: "Tiny" is not a template name: only lower-case letters, digits, '-' and '.' are allowed
         → -
     "#]].assert_eq(&problems);
-    assert_eq!(*node.images.held.lock().unwrap(), held, "no image was added or removed");
+    assert_eq!(*node.images.held.lock(), held, "no image was added or removed");
     let list = node.get("/api/v1/templates").await.json();
     assert_eq!(list.as_array().unwrap().len(), 1);
 }
@@ -176,7 +176,7 @@ async fn checksums_are_read_again_if_the_image_was_just_replaced() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let list = |bytes: &[u8]| format!("{}  a+b.raw", Blake3::of(bytes));
-    *node.images.texts.lock().unwrap() = vec![list(b"older"), list(b"a%2Bb.raw")];
+    *node.images.texts.lock() = vec![list(b"older"), list(b"a%2Bb.raw")];
     let body = r#"{"url":"https://images.test/a%2Bb.raw","sums":"https://images.test/SUMS"}"#;
     let added = node.post("/api/v1/templates/a/versions", body).await;
     assert_eq!((added.status.as_u16(), added.json().get("warnings")), (201, None), "{}", added.text());
@@ -207,7 +207,7 @@ async fn refresh_without_new_content_writes_nothing_to_the_log() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let sum = Blake3::of(b"a").to_string();
-    *node.images.texts.lock().unwrap() = [&sum, &sum, "b-1", "b-1", "b-1 b-2"].map(str::to_owned).into();
+    *node.images.texts.lock() = [&sum, &sum, "b-1", "b-1", "b-1 b-2"].map(str::to_owned).into();
     let refresh = async || node.post("/api/v1/templates/a/refresh", "").await.json();
     for body in [r#"{"url":"https://images.test/a","sums":"SUMS"}"#, r#"{"url":"https://images.test/b-*"}"#] {
         node.post("/api/v1/templates/a/versions", body).await;

@@ -377,7 +377,7 @@ async fn vm_status_shows_the_owners_last_error() {
         restarts: 2,
         ..OwnerDetails::default()
     };
-    far.reconciler.known.lock().unwrap().insert(vm.id, known);
+    far.reconciler.known.lock().insert(vm.id, known);
 
     let shown = near.get("/api/v1/vms/web-1").await.json();
     expect![[r#"
@@ -414,7 +414,7 @@ async fn vm_status_shows_template_download_progress() {
     let [near, far] = [&cluster.nodes[0], &cluster.nodes[1]];
     let vm = web_1(near, "n2", far).await;
     let half = Fetching { done: ByteSize::mib(1), total: ByteSize::mib(2) };
-    far.images.fetching.lock().unwrap().insert(vm.template.version, half);
+    far.images.fetching.lock().insert(vm.template.version, half);
     assert_eq!(near.get("/api/v1/vms/web-1").await.json()["status"].get("fetching"), None, "not begun yet");
     far.observe_vm(2, vm.id, VmObservation::new(VmState::Fetching, Generation(1), Timestamp(NOW.0 + 1)));
     let shown = near.get("/api/v1/vms/web-1").await.json();
@@ -455,7 +455,7 @@ async fn vm_started_without_quorum_cannot_be_paused() {
     assert_eq!(owner.post("/api/v1/vms/web-1/start", "").await.status, 200);
     let refused = owner.post("/api/v1/vms/web-1/pause", "").await;
     assert_eq!(refused.json()["code"], "no_quorum", "{}", refused.text());
-    assert_eq!(*owner.reconciler.alone.lock().unwrap(), [(vm.id, Desired::Running, None)]);
+    assert_eq!(*owner.reconciler.alone.lock(), [(vm.id, Desired::Running, None)]);
 }
 
 #[tokio::test]
@@ -476,16 +476,13 @@ async fn reachable_owner_starts_and_stops_vms_without_quorum() {
     let stale =
         http::Request::post("/api/v1/vms/web-1/stop").header("if-match", "\"7\"").body(axum::body::Body::empty());
     assert_eq!(other.call(stale.unwrap()).await.status, 412);
-    assert_eq!(
-        *owner.reconciler.alone.lock().unwrap(),
-        [(vm.id, Desired::Stopped, Some(5)), (vm.id, Desired::Running, None)]
-    );
+    assert_eq!(*owner.reconciler.alone.lock(), [(vm.id, Desired::Stopped, Some(5)), (vm.id, Desired::Running, None)]);
 
     // Only the owner may do this: a disconnected node cannot know what the owner does.
     cluster.cut();
     let refused = other.post("/api/v1/vms/web-1/stop", "").await;
     assert_eq!(refused.json()["code"], "no_quorum");
-    assert!(other.reconciler.alone.lock().unwrap().is_empty());
+    assert!(other.reconciler.alone.lock().is_empty());
 }
 
 #[tokio::test]

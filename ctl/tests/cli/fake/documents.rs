@@ -2,8 +2,9 @@
 
 use super::{Fake, Reply, ok, problem, refuse, vm};
 use http::{Method, request::Parts};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use waifud_api::problem::{Problem, ProblemCode};
 
 /// The state of the server.
@@ -32,7 +33,7 @@ impl Store {
     }
 
     pub(crate) fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     pub(crate) fn user_data(&self) -> String {

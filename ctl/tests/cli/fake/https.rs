@@ -36,7 +36,7 @@ pub(crate) async fn serve(answer: impl Fn(&Parts, &[u8]) -> Reply + Send + Sync 
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             let (acceptor, service) = (acceptor.clone(), Arc::clone(&service));
-            connections.lock().unwrap().push(tokio::spawn(async move {
+            connections.lock().push(tokio::spawn(async move {
                 // Clients that do not trust the certificate disconnect here. Some tests expect that.
                 if let Ok(stream) = acceptor.accept(stream).await {
                     take(stream, service).await;

@@ -8,11 +8,12 @@ use http::{Request, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     convert::Infallible,
     process::{Output, Stdio},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -67,8 +68,8 @@ pub(crate) async fn take(stream: impl AsyncRead + AsyncWrite + Unpin, service: A
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
-            service.asked.lock().unwrap().push(line(&head));
-            service.heads.lock().unwrap().push(head.clone());
+            service.asked.lock().push(line(&head));
+            service.heads.lock().push(head.clone());
             Ok::<_, Infallible>((service.answer)(&head, &body))
         }
     });
@@ -89,7 +90,7 @@ impl Fake {
         Self::in_dir(dir, answer, async move |connections, service| {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                connections.lock().unwrap().push(tokio::spawn(take(stream, Arc::clone(&service))));
+                connections.lock().push(tokio::spawn(take(stream, Arc::clone(&service))));
             }
         })
     }
@@ -122,18 +123,18 @@ impl Fake {
     /// Simulates a power failure: accepts no connections and closes the open ones.
     pub(crate) fn die(&self) {
         self.task.abort();
-        self.connections.lock().unwrap().drain(..).for_each(|connection| connection.abort());
+        self.connections.lock().drain(..).for_each(|connection| connection.abort());
         let _ = std::fs::remove_file(self.dir.path().join("api.sock"));
     }
 
     /// The heads of all requests.
     pub(crate) fn heads(&self) -> Vec<Parts> {
-        self.service.heads.lock().unwrap().clone()
+        self.service.heads.lock().clone()
     }
 
     /// All requests except those for the event stream, whose timing varies.
     pub(crate) fn asked(&self) -> Vec<Line> {
-        self.service.asked.lock().unwrap().iter().filter(|line| !line.contains("/events")).cloned().collect()
+        self.service.asked.lock().iter().filter(|line| !line.contains("/events")).cloned().collect()
     }
 
     /// `waifuctl` with these arguments, in a clean environment and with empty stdin.

@@ -5,15 +5,15 @@
 //! on disk, because a cluster whose nodes all moved while they were off has no other way to find them.
 
 use crate::table::{Peer, PeerTable};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
     io,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard},
 };
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_model::{ids::NodeId, side_files};
 
 /// Most addresses for one member: two networks with two address families each.
@@ -32,7 +32,7 @@ struct Book {
 
 impl AddressBook {
     fn lock(&self) -> MutexGuard<'_, Book> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     /// Loads the book from `file` and saves it there from now on. Lines that cannot be parsed are skipped, because

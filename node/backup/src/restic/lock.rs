@@ -3,19 +3,19 @@
 //! A lock is a file with a time, which its holder replaces every few minutes. After 30 minutes it is stale. Each program
 //! first writes its lock and then looks for others, so of two that conflict, at least one notices.
 
+use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,
     fs,
     os::unix::fs::MetadataExt,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::Arc,
     thread::{self, JoinHandle},
     time::{Duration, Instant, SystemTime},
 };
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use waifud_common::mutex::lock;
 
 use super::Id;
 use crate::{BackupError, Control, Repository, Result, parallel::no_thread, storage::Kind};
@@ -55,7 +55,7 @@ impl LockFile {
 
     fn is_stale(&self, id: Id) -> bool {
         let abandoned = || match self.pid {
-            pid if pid == std::process::id() => !lock(&HELD).contains(&id),
+            pid if pid == std::process::id() => !HELD.lock().contains(&id),
             pid => matches!(Path::new("/proc").join(pid.to_string()).try_exists(), Ok(false)),
         };
         Timestamp::now().duration_since(self.time) > STALE
@@ -155,7 +155,7 @@ impl Lock {
         });
         let new = Self { holder, refresher: None, stop: Control::default() };
         let current = new.holder.write(control)?;
-        lock(&new.holder.state).current = Some(current);
+        new.holder.state.lock().current = Some(current);
         new.holder.report_expiry(current.1);
         Ok(new)
     }
@@ -185,12 +185,12 @@ impl Drop for Lock {
                 tracing::error!("the thread that refreshes a lock panicked");
             }
         }
-        lock(&self.holder.state).current = None;
+        self.holder.state.lock().current = None;
         self.holder.operation.set_lock_expiry(None);
         let limit = Duration::from_secs(if self.holder.operation.check().is_ok() { 10 } else { 1 });
         self.holder.remove_old(&Control::within(limit));
-        for left in &lock(&self.holder.state).written {
-            lock(&HELD).remove(left);
+        for left in &self.holder.state.lock().written {
+            HELD.lock().remove(left);
         }
     }
 }
@@ -199,7 +199,7 @@ impl Holder {
     /// The current file, unless the lock is lost. A lost lock stays lost.
     pub(crate) fn current(&self) -> Result<Id> {
         let valid = self.repository.storage().timing.lock_valid;
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.current.take_if(|(_, instant, time)| instant.elapsed().max(time.elapsed().unwrap_or_default()) > valid);
         state.current.map(|(id, ..)| id).ok_or_else(|| {
             BackupError::Locked(
@@ -216,7 +216,7 @@ impl Holder {
                 return Ok(());
             }
             // Unless a refresh has just replaced the file, the lock is lost.
-            lock(&self.state).current.take_if(|(current, ..)| *current == id);
+            self.state.lock().current.take_if(|(current, ..)| *current == id);
         }
     }
 
@@ -224,8 +224,8 @@ impl Holder {
         let instant = Instant::now();
         let time = SystemTime::now();
         let (id, sealed) = self.repository.seal(&LockFile::ours(self.exclusive))?;
-        lock(&HELD).insert(id);
-        lock(&self.state).written.push(id);
+        HELD.lock().insert(id);
+        self.state.lock().written.push(id);
         self.repository.storage().write(Kind::Lock, &id.to_string(), sealed.into(), control)?;
         Ok((id, instant, time))
     }
@@ -256,7 +256,7 @@ impl Holder {
         let new = self.write(control)?;
         // The old file must have lasted until the new one was there.
         self.confirm(control)?;
-        if let Some(current) = &mut lock(&self.state).current {
+        if let Some(current) = &mut self.state.lock().current {
             *current = new;
             self.report_expiry(new.1);
         }
@@ -267,7 +267,7 @@ impl Holder {
     /// Removes all files but the current one. One that stays becomes stale.
     fn remove_old(&self, control: &Control) {
         let old: Vec<Id> = {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             state
                 .written
                 .iter()
@@ -280,8 +280,8 @@ impl Holder {
                 tracing::info!(%error, "could not remove a lock from a backup repository");
                 return;
             }
-            lock(&self.state).written.retain(|written| *written != id);
-            lock(&HELD).remove(&id);
+            self.state.lock().written.retain(|written| *written != id);
+            HELD.lock().remove(&id);
         }
     }
 }

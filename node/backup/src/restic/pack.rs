@@ -1,13 +1,12 @@
 //! Writes new blobs: compresses and encrypts them, collects them in packs, and adds the packs to the index.
 
+use parking_lot::Mutex;
 use std::{
     collections::HashSet,
     mem,
-    sync::Mutex,
     time::{Duration, Instant},
 };
 
-use waifud_common::mutex::lock;
 use zstd::bulk::Compressor;
 
 use super::{
@@ -92,7 +91,7 @@ impl<'a> Packer<'a> {
         compression: &mut Compression,
         control: &Control,
     ) -> Result<()> {
-        if self.index.has(kind, id) || !lock(&self.state).seen.insert((kind, id)) {
+        if self.index.has(kind, id) || !self.state.lock().seen.insert((kind, id)) {
             return Ok(());
         }
         let level = self.repository.compression();
@@ -105,7 +104,7 @@ impl<'a> Packer<'a> {
         let sealed = self.repository.cipher().seal(packed)?;
         let uncompressed_length = level.map(|_| length(content)).transpose()?;
         let full = {
-            let state = &mut *lock(&self.state);
+            let state = &mut *self.state.lock();
             let (pack, count) = match kind {
                 BlobKind::Data => (&mut state.data, &mut state.added.data_blobs),
                 BlobKind::Tree => (&mut state.trees, &mut state.added.tree_blobs),
@@ -132,17 +131,17 @@ impl<'a> Packer<'a> {
     /// Writes all that is left. Only then may a snapshot refer to the blobs.
     pub(crate) fn finish(&self, control: &Control) -> Result<Added> {
         let open = {
-            let state = &mut *lock(&self.state);
+            let state = &mut *self.state.lock();
             [mem::take(&mut state.data), mem::take(&mut state.trees)]
         };
         open.into_iter().filter(|pack| !pack.blobs.is_empty()).try_for_each(|pack| self.write_pack(pack, control))?;
         self.write_index(control)?;
-        Ok(lock(&self.state).added)
+        Ok(self.state.lock().added)
     }
 
     /// Deletes the packs that are in no index, so that a failed backup does not leave the target full.
     pub(crate) fn discard(&self, control: &Control) -> Result<()> {
-        let packs = mem::take(&mut lock(&self.state).unindexed);
+        let packs = mem::take(&mut self.state.lock().unindexed);
         packs.iter().try_for_each(|pack| self.repository.storage().remove(Kind::Pack, &pack.id.to_string(), control))
     }
 
@@ -155,7 +154,7 @@ impl<'a> Packer<'a> {
         let size = bytes.len() as u64;
         self.repository.storage().write(Kind::Pack, &id.to_string(), bytes.into(), control)?;
         let due = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.added.packed += size;
             state.unindexed.push(Pack { id, blobs });
             state.unindexed_since.get_or_insert_with(Instant::now).elapsed() >= INDEX_EVERY
@@ -166,7 +165,7 @@ impl<'a> Packer<'a> {
 
     fn write_index(&self, control: &Control) -> Result<()> {
         let packs = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.unindexed_since = None;
             mem::take(&mut state.unindexed)
         };

@@ -2,11 +2,12 @@
 //!
 //! Its types stay inside this module, because its API changes with every release.
 
+use parking_lot::Mutex;
 use std::{
     ffi::OsStr,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -17,7 +18,6 @@ use rustic_core::{
     repofile::{Chunker, ConfigFile, MasterKey, Metadata, Node, NodeType, SnapshotFile, SnapshotSummary, Tree},
 };
 use serde::{Deserialize, Serialize};
-use waifud_common::mutex::lock;
 
 use super::{
     CHUNK, Id,
@@ -219,7 +219,7 @@ impl Adapter {
         let options = RepositoryOptions::default().no_cache(true);
         let result = catch_unwind(AssertUnwindSafe(|| work(rustic_core::Repository::new(&options, &backends)?)));
         // Also stops the threads that `rustic_core` leaves running after an error.
-        match (lock(&self.first_error).replace(BackupError::Cancelled), result) {
+        match (self.first_error.lock().replace(BackupError::Cancelled), result) {
             (Some(error), _) => Err(error),
             (None, Ok(result)) => result.map_err(|error| translate(&error)),
             (None, Err(_)) => Err(BackupError::Damaged(
@@ -236,10 +236,10 @@ impl Adapter {
             FileType::Snapshot => Kind::Snapshot,
             FileType::Pack => Kind::Pack,
         };
-        let earlier = lock(&self.first_error).clone();
+        let earlier = self.first_error.lock().clone();
         let locked = || self.lock.as_ref().map_or(Ok(()), |holder| holder.current().map(drop));
         earlier.map_or_else(locked, Err).and_then(|()| request(kind)).map_err(|error| {
-            lock(&self.first_error).get_or_insert(error);
+            self.first_error.lock().get_or_insert(error);
             RusticError::new(ErrorKind::Backend, "the storage failed")
         })
     }

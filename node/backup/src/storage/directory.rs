@@ -10,9 +10,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use waifud_common::files;
-use waifud_macros::async_trait;
 
 use super::{Backend, Kind, UNFINISHED, Watchdog};
 use crate::{BackupError, Result};

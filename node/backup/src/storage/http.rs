@@ -12,7 +12,7 @@ use reqwest::{
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use rustls_platform_verifier::BuilderVerifierExt;
-use waifud_common::{causes, mutex::lock};
+use waifud_common::causes;
 
 use super::{Advice, Watchdog};
 use crate::{Access, BackupError, Result};
@@ -103,7 +103,7 @@ impl Http {
         watchdog.reset();
         let asked =
             response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, Timestamp::now()));
-        *lock(&watchdog.advice) = Advice {
+        *watchdog.advice.lock() = Advice {
             may_be_full: response.status() == StatusCode::INTERNAL_SERVER_ERROR,
             retry_after: asked.unwrap_or_default(),
         };

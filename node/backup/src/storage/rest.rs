@@ -4,13 +4,13 @@
 
 use std::ops::Range;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use reqwest::{
     Method, RequestBuilder, StatusCode, Url,
     header::{ACCEPT, CONTENT_LENGTH, SERVER},
 };
 use serde::Deserialize;
-use waifud_macros::async_trait;
 
 use super::{
     Backend, Kind, Watchdog, forbids_deleting,

@@ -2,12 +2,12 @@
 
 use std::{ops::Range, time::Duration};
 
+use async_trait::async_trait;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
 use reqwest::{Method, StatusCode, Url};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle, actions::ListObjectsV2};
-use waifud_macros::async_trait;
 
 use super::{
     Backend, Kind, Watchdog, forbids_deleting,

@@ -1,7 +1,8 @@
 //! Targets that are full, slow, gone or unreliable, and repositories with damaged files.
 
+use parking_lot::Mutex;
 use std::sync::{
-    Arc, Mutex,
+    Arc,
     atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
 };
 
@@ -156,7 +157,7 @@ fn failed_requests_and_lost_answers_are_repeated() {
     let seen = Mutex::new(std::collections::HashMap::<String, usize>::new());
     let (dir, _server, repository) = behind(quick(), move |root, request| {
         let key = format!("{} {}", request.method, request.path);
-        let attempt = *seen.lock().unwrap().entry(key).and_modify(|count| *count += 1).or_default();
+        let attempt = *seen.lock().entry(key).and_modify(|count| *count += 1).or_default();
         match attempt {
             // The sizes of packs are part of a list, which is repeated as a whole.
             _ if request.method == "HEAD" => None,

@@ -159,7 +159,7 @@ pub async fn exec(
         }
         Err(error) => return Err(error),
     };
-    waifud_tasks::spawn(async move {
+    tokio::spawn(async move {
         let agent = Agent::new(&*hypervisor, vm).patient();
         Running { agent, dir, pid, files: None, removal: None }.run(&sender).await;
     });

@@ -216,7 +216,7 @@ pub async fn read_file(
     }
     let file = agent.open(path, "r").await?;
     let (sender, contents) = mpsc::channel(QUEUE);
-    waifud_tasks::spawn(async move {
+    tokio::spawn(async move {
         let agent = Agent::new(&*hypervisor, vm).patient();
         loop {
             let piece = match agent.read(file).await {

@@ -3,6 +3,7 @@
 
 use super::FakeHypervisor;
 use crate::{AgentError, HypervisorError};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,11 +12,10 @@ use std::{
     io::{self, Read as _, Write as _},
     os::unix::process::ExitStatusExt as _,
     process::{Child, Command, Stdio},
-    sync::{Arc, Mutex},
+    sync::Arc,
     thread::JoinHandle,
 };
 use waifud_api::agent::Base64;
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 #[derive(Debug, Default)]
@@ -41,14 +41,14 @@ impl FakeHypervisor {
     pub fn start_agent(&self, vm: VmId, blocks: &[&str]) {
         let blocks = blocks.iter().map(ToString::to_string).collect();
         let agent = FakeAgent { blocks, cpus: vec![true], ..FakeAgent::default() };
-        lock(&self.world).agents.0.insert(vm, Arc::new(Mutex::new(agent)));
+        self.world.lock().agents.0.insert(vm, Arc::new(Mutex::new(agent)));
     }
 
     /// The guest registers new CPUs, which are offline.
     pub fn register_cpus(&self, vm: VmId, count: usize) {
-        let agent = lock(&self.world).agents.0.get(&vm).cloned();
+        let agent = self.world.lock().agents.0.get(&vm).cloned();
         if let Some(agent) = agent {
-            let mut agent = lock(&agent);
+            let mut agent = agent.lock();
             let all = agent.cpus.len() + count;
             agent.cpus.resize(all, false);
         }
@@ -60,10 +60,10 @@ impl FakeHypervisor {
             Ok(false) | Err(HypervisorError::NoDomain(_)) => return Err(AgentError::Off),
             Err(error) => return Err(error.into()),
         }
-        let agent = lock(&self.world).agents.0.get(&vm).cloned().ok_or(AgentError::Absent)?;
+        let agent = self.world.lock().agents.0.get(&vm).cloned().ok_or(AgentError::Absent)?;
         let request: Value = serde_json::from_str(request).map_err(refused)?;
         let name = request["execute"].as_str().unwrap_or_default();
-        let answer = lock(&agent).answer(name, &request["arguments"])?;
+        let answer = agent.lock().answer(name, &request["arguments"])?;
         Ok(json!({ "return": answer }).to_string())
     }
 }

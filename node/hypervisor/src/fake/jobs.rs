@@ -6,14 +6,13 @@ use crate::{
     ForeignChange, ForeignDomain, ForeignDomains, HypervisorError, OffReason, PauseReason, TrialState, Trials,
     domain_xml,
 };
+use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
 };
 use uuid::Uuid;
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{ClusterId, VmId},
     name::DiskName,
@@ -160,20 +159,20 @@ pub(super) fn refused(vm: VmId) -> impl Fn(io::Error) -> HypervisorError {
 /// What guests do with their files.
 impl FakeHypervisor {
     pub fn firmware_of(&self, vm: VmId) -> FirmwareFiles {
-        let dir = &lock(&self.world).variables;
+        let dir = &self.world.lock().variables;
         FirmwareFiles { variables: dir.join(format!("{vm}_VARS.fd")), tpm: dir.join(format!("swtpm/{vm}/tpm2/state")) }
     }
 
     /// Makes guests open these files. UEFI variables are in `dir`.
     pub fn connect_files(&self, files: FakeFiles, dir: PathBuf) {
-        let world = &mut *lock(&self.world);
+        let world = &mut *self.world.lock();
         world.files = Some(files);
         world.variables = dir;
     }
 
     /// What a guest reads on its disks; nothing if it is off.
     pub fn read_disks(&self, vm: VmId) -> io::Result<BTreeMap<Option<DiskName>, Layer>> {
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let disks = world.guests.get(&vm).into_iter().flat_map(Guest::named_disks);
         disks.map(|(name, chain)| Ok((name, chain.content()?))).collect()
     }
@@ -181,7 +180,7 @@ impl FakeHypervisor {
     /// A running guest writes a sector. Returns whether it has; an error pauses it.
     pub fn write_disk(&self, vm: VmId, disk: Option<&DiskName>, sector: u64, data: Vec<u8>) -> bool {
         let written = {
-            let world = lock(&self.world);
+            let world = self.world.lock();
             let guest = world.guests.get(&vm).filter(|guest| guest.state == DomainState::Running);
             let found = guest.and_then(|guest| guest.named_disks().find(|(name, _)| name.as_ref() == disk));
             found.map(|(_, chain)| chain.change(|layer| layer.sectors.extend([(sector, data)])).is_ok())
@@ -194,7 +193,7 @@ impl FakeHypervisor {
 
     /// The address from which a running guest writes to its root disk on Ceph, if it can.
     pub fn ceph_writer(&self, vm: VmId) -> Option<usize> {
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let image =
             world.guests.get(&vm).filter(|guest| guest.state == DomainState::Running)?.open.images.get(&None)?;
         image.can_write().then_some(image.address)
@@ -202,7 +201,7 @@ impl FakeHypervisor {
 
     /// Runs all merges and copies until they end or wait for a pivot.
     pub fn let_jobs_run(&self) {
-        for guest in lock(&self.world).guests.values_mut() {
+        for guest in self.world.lock().guests.values_mut() {
             guest.open.go_on(LOOKS);
         }
     }
@@ -210,14 +209,14 @@ impl FakeHypervisor {
     /// None if the guest is off.
     async fn on_disks<T>(&self, vm: VmId, work: impl FnOnce(&mut OpenDisks) -> io::Result<T>) -> Result<Option<T>> {
         self.meet(HypervisorOp::Disks, WHAT, Some(vm)).await?;
-        let mut world = lock(&self.world);
+        let mut world = self.world.lock();
         let guest = world.guests.get_mut(&vm).filter(|guest| guest.ours && guest.state.is_active());
         guest.map(|guest| guest.with_disks(vm, work)).transpose()
     }
 
     async fn on_foreign<T>(&self, work: impl FnOnce(&mut BTreeMap<Uuid, ForeignDomain>) -> T) -> Result<T> {
         self.meet(HypervisorOp::Foreign, "work on other domains", None).await?;
-        Ok(work(&mut lock(&self.world).foreign))
+        Ok(work(&mut self.world.lock().foreign))
     }
 }
 
@@ -229,7 +228,7 @@ impl BlockJobs for FakeHypervisor {
 
     async fn disk_files(&self) -> Result<BTreeSet<PathBuf>> {
         let foreign = self.foreign_domains().await?.into_iter().flat_map(|domain| domain.paths.into_values());
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let own = world.guests.iter().flat_map(|(vm, guest)| guest.inspected(*vm).disks);
         Ok(own.chain(foreign.map(PathBuf::from)).collect())
     }
@@ -325,7 +324,7 @@ impl ForeignDomains for FakeHypervisor {
 impl Trials for FakeHypervisor {
     async fn begin_trial(&self, spec: DomainSpec) -> Result<()> {
         self.meet(HypervisorOp::Start, "boot for a test", Some(spec.vm)).await?;
-        let world = &mut *lock(&self.world);
+        let world = &mut *self.world.lock();
         let open = world.files.as_ref().map(|files| OpenDisks::open(files, &spec)).transpose();
         open.and_then(|_| std::fs::write(&spec.serial_log, "login: ")).map_err(refused(spec.vm))?;
         world.trials.insert(spec.vm);
@@ -334,12 +333,12 @@ impl Trials for FakeHypervisor {
 
     async fn trial_state(&self, id: VmId) -> Result<TrialState> {
         self.meet(HypervisorOp::Find, "look at", Some(id)).await?;
-        Ok(if lock(&self.world).trials.contains(&id) { TrialState::On } else { TrialState::Off })
+        Ok(if self.world.lock().trials.contains(&id) { TrialState::On } else { TrialState::Off })
     }
 
     async fn end_trial(&self, id: VmId) -> Result<()> {
         self.meet(HypervisorOp::ForceStop, "stop", Some(id)).await?;
-        lock(&self.world).trials.remove(&id);
+        self.world.lock().trials.remove(&id);
         Ok(())
     }
 }

@@ -4,7 +4,6 @@ use super::{FakeHypervisor, World};
 use crate::{HypervisorError, Line};
 use std::collections::BTreeMap;
 use tokio::io::DuplexStream;
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// The buffer size of a line, the same as that of a pseudo terminal.
@@ -31,12 +30,12 @@ impl FakeHypervisor {
     /// Takes the guest's end of its serial port, if the port was opened since the last call. It is closed when the
     /// guest stops, unless a test has taken it; then the test has to drop it.
     pub fn take_console(&self, vm: VmId) -> Option<DuplexStream> {
-        lock(&self.world).lines.consoles.remove(&vm)
+        self.world.lock().lines.consoles.remove(&vm)
     }
 
     /// Takes the guest's end of its screen, like [`Self::take_console`].
     pub fn take_screen(&self, vm: VmId) -> Option<DuplexStream> {
-        lock(&self.world).lines.screens.remove(&vm)
+        self.world.lock().lines.screens.remove(&vm)
     }
 
     pub(super) fn open_console(&self, vm: VmId) -> Opened {
@@ -48,7 +47,7 @@ impl FakeHypervisor {
     }
 
     fn open_line(&self, vm: VmId, kind: fn(&mut Lines) -> &mut BTreeMap<VmId, DuplexStream>) -> Opened {
-        let World { guests, lines, .. } = &mut *lock(&self.world);
+        let World { guests, lines, .. } = &mut *self.world.lock();
         match guests.get(&vm) {
             Some(guest) if !guest.ours => Err(HypervisorError::Foreign(vm)),
             Some(guest) if guest.state.is_active() => {

@@ -5,13 +5,13 @@ use crate::{
     Channel, Channels, DomainEventKind, DomainSpec, DomainState, HostFacts, HypervisorError, Line, Migrations,
     OffReason, Outbound, PauseReason,
 };
-use std::{collections::BTreeMap, io, sync::Mutex, time::Duration};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex},
     time::sleep,
 };
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{host::DeviceSource, ids::VmId, size::ByteSize};
 use waifud_storage::volumes::fake_files::{Layer, Sectors};
 
@@ -56,17 +56,17 @@ fn pack(guest: &Guest, outbound: &Outbound) -> io::Result<Parcel> {
 impl FakeHypervisor {
     /// Plants a bug: guests run before the cluster has recorded their arrival, and before Ceph has registered them.
     pub fn run_at_once(&self) {
-        lock(&self.world).runs_at_once = true;
+        self.world.lock().runs_at_once = true;
     }
 
     pub fn hide_open_disks(&self) {
-        lock(&self.world).hides_open_disks = true;
+        self.world.lock().hides_open_disks = true;
     }
 
     /// The guests that have this disk of the host open.
     pub fn guests_with(&self, disk: &str) -> Vec<VmId> {
         let disk = DeviceSource::Disk(disk.to_owned());
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let running = world.guests.iter().filter_map(|(vm, guest)| Some((*vm, &guest.running.as_ref()?.0)));
         running
             .filter(|(_, spec)| spec.extras.devices.values().any(|source| *source == disk))
@@ -76,9 +76,9 @@ impl FakeHypervisor {
 
     async fn take_guest(self, vm: VmId, mut line: DuplexStream) -> io::Result<()> {
         let ticket = line.read_u64().await? as usize;
-        let (mut guest, written) = lock(&PARCELS)[ticket].take().ok_or(io::ErrorKind::NotFound)?;
+        let (mut guest, written) = PARCELS.lock()[ticket].take().ok_or(io::ErrorKind::NotFound)?;
         {
-            let world = &mut *lock(&self.world);
+            let world = &mut *self.world.lock();
             if let (Some(files), Some((spec, _))) = (&world.files, &guest.running) {
                 guest.open = OpenDisks::open(files, spec)?;
             }
@@ -103,7 +103,7 @@ impl FakeHypervisor {
 impl Migrations for FakeHypervisor {
     async fn host_facts(&self, vm: VmId) -> Result<HostFacts> {
         self.meet(HypervisorOp::Find, "look at", Some(vm)).await?;
-        Ok(HostFacts { uuid: lock(&self.world).variables.display().to_string(), ..HostFacts::default() })
+        Ok(HostFacts { uuid: self.world.lock().variables.display().to_string(), ..HostFacts::default() })
     }
 
     async fn start_obstacle(&self, _domain: &str) -> Result<Option<crate::Cause>> {
@@ -122,7 +122,7 @@ impl Migrations for FakeHypervisor {
             if before.is_active() { Ok((before, parcel)) } else { Err(off("move", vm)) }
         })?;
         let ticket = {
-            let mut parcels = lock(&PARCELS);
+            let mut parcels = PARCELS.lock();
             parcels.push(Some(parcel));
             parcels.len() as u64 - 1
         };
@@ -141,7 +141,7 @@ impl Migrations for FakeHypervisor {
     async fn accept_channel(&self, vm: VmId, _: Channel) -> Result<Box<dyn Line>> {
         self.meet(HypervisorOp::Start, "move", Some(vm)).await?;
         let (near, far) = duplex(64);
-        waifud_tasks::spawn(self.clone().take_guest(vm, far));
+        tokio::spawn(self.clone().take_guest(vm, far));
         Ok(Box::new(near))
     }
 

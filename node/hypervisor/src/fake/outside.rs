@@ -6,7 +6,7 @@ use crate::{
     Adjustment, Cause, DomainEventKind, DomainSpec, DomainState, Health, HypervisorError, OffReason, PauseReason,
 };
 use std::{sync::Arc, time::Duration};
-use waifud_common::{clock::Clock, mutex::lock};
+use waifud_common::clock::Clock;
 use waifud_model::ids::VmId;
 use waifud_storage::volumes::fake::FakeVolumes;
 
@@ -37,12 +37,12 @@ pub enum HypervisorOp {
 impl FakeHypervisor {
     /// Connects the guests to the disks of these volumes, with their sizes; without this, all disks are empty.
     pub fn connect_volumes(&self, volumes: Arc<FakeVolumes>) {
-        lock(&self.world).volumes = Some(volumes);
+        self.world.lock().volumes = Some(volumes);
     }
 
     /// Sets the clock for start times; without one, start times are unknown.
     pub fn set_clock(&self, clock: Arc<dyn Clock>) {
-        lock(&self.world).clock = Some(clock);
+        self.world.lock().clock = Some(clock);
     }
 
     pub fn crash(&self, vm: VmId) {
@@ -60,7 +60,7 @@ impl FakeHypervisor {
     /// Another tool starts the guest. Does nothing if it is on.
     pub fn start_outside(&self, vm: VmId) {
         let began = {
-            let world = &mut *lock(&self.world);
+            let world = &mut *self.world.lock();
             let guest = world.guests.get_mut(&vm).filter(|guest| !guest.state.is_active());
             guest.map(|guest| guest.boot(world.volumes.as_deref())).is_some()
         };
@@ -72,7 +72,7 @@ impl FakeHypervisor {
     /// Another tool removes the definition. A guest that is on keeps running without one.
     pub fn undefine_outside(&self, vm: VmId) {
         {
-            let guests = &mut lock(&self.world).guests;
+            let guests = &mut self.world.lock().guests;
             if let Some(guest) = guests.get_mut(&vm) {
                 guest.spec = None;
                 if !guest.state.is_active() {
@@ -84,7 +84,7 @@ impl FakeHypervisor {
     }
 
     pub fn edit_outside(&self, vm: VmId) {
-        if let Some(guest) = lock(&self.world).guests.get_mut(&vm) {
+        if let Some(guest) = self.world.lock().guests.get_mut(&vm) {
             guest.edited = true;
         }
         self.emit(Some(vm), DomainEventKind::Definition);
@@ -92,7 +92,7 @@ impl FakeHypervisor {
 
     /// Another tool changes the running guest.
     pub fn adjust_outside(&self, vm: VmId, adjustment: &Adjustment) -> Result<(), HypervisorError> {
-        let world = &mut *lock(&self.world);
+        let world = &mut *self.world.lock();
         let guest = world.guests.get_mut(&vm).ok_or(HypervisorError::NoDomain(vm))?;
         guest.adjust(vm, adjustment, world.volumes.as_deref())
     }
@@ -103,35 +103,35 @@ impl FakeHypervisor {
 
     /// The guest ignores its power button from now on.
     pub fn ignore_shutdown(&self, vm: VmId) {
-        if let Some(guest) = lock(&self.world).guests.get_mut(&vm) {
+        if let Some(guest) = self.world.lock().guests.get_mut(&vm) {
             guest.ignores_shutdown = true;
         }
     }
 
     /// All guests react to their power buttons again.
     pub fn heed_shutdowns(&self) {
-        lock(&self.world).guests.values_mut().for_each(|guest| guest.ignores_shutdown = false);
+        self.world.lock().guests.values_mut().for_each(|guest| guest.ignores_shutdown = false);
     }
 
     /// Sets whether the guest rejects all live changes, so that they have to wait for its next start.
     pub fn refuse_live_changes(&self, vm: VmId, refuses_live_changes: bool) {
-        if let Some(guest) = lock(&self.world).guests.get_mut(&vm) {
+        if let Some(guest) = self.world.lock().guests.get_mut(&vm) {
             guest.refuses_live_changes = refuses_live_changes;
         }
     }
 
     /// Sets how long a guest takes to shut down when asked.
     pub fn shutdown_takes(&self, time: Duration) {
-        lock(&self.world).shutdown_takes = time;
+        self.world.lock().shutdown_takes = time;
     }
 
     pub fn lose_events(&self, lose: bool) {
-        lock(&self.world).loses_events = lose;
+        self.world.lock().loses_events = lose;
     }
 
     /// Sets whether an operation that changes something only pretends to succeed from now on.
     pub fn pretend_success(&self, op: HypervisorOp, pretend_success: bool) {
-        let pretending = &mut lock(&self.world).pretending;
+        let pretending = &mut self.world.lock().pretending;
         if pretend_success {
             pretending.insert(op)
         } else {
@@ -141,7 +141,7 @@ impl FakeHypervisor {
 
     /// The hypervisor's daemon stops, or comes back. Guests keep running; events are lost meanwhile.
     pub fn set_down(&self, down: bool) {
-        lock(&self.world).down = down;
+        self.world.lock().down = down;
         if down {
             self.health.send_replace(Health::Down(Cause::new("injected: the daemon is away")));
         } else {
@@ -153,7 +153,7 @@ impl FakeHypervisor {
     /// The host loses power and comes back: every guest is off, for an unknown reason.
     pub fn reboot_host(&self) {
         {
-            let mut world = lock(&self.world);
+            let mut world = self.world.lock();
             for guest in world.guests.values_mut() {
                 guest.go_off(OffReason::Unknown);
                 guest.start_count += 1;
@@ -166,12 +166,12 @@ impl FakeHypervisor {
 
     /// Adds a running domain that has a VM's name and UUID but does not belong to this cluster.
     pub fn add_foreign(&self, vm: VmId) {
-        lock(&self.world).guests.insert(vm, Guest::found(false));
+        self.world.lock().guests.insert(vm, Guest::found(false));
     }
 
     /// Adds a running domain of this cluster that was not created through this hypervisor.
     pub fn add_running(&self, vm: VmId) {
-        lock(&self.world).guests.insert(vm, Guest::found(true));
+        self.world.lock().guests.insert(vm, Guest::found(true));
     }
 }
 
@@ -179,21 +179,21 @@ impl FakeHypervisor {
 impl FakeHypervisor {
     /// The specification that a domain was last defined from.
     pub fn spec(&self, vm: VmId) -> Option<DomainSpec> {
-        lock(&self.world).guests.get(&vm)?.spec.clone()
+        self.world.lock().guests.get(&vm)?.spec.clone()
     }
 
     /// The state of a domain, including foreign ones.
     pub fn state(&self, vm: VmId) -> Option<DomainState> {
-        lock(&self.world).guests.get(&vm).map(|guest| guest.state)
+        self.world.lock().guests.get(&vm).map(|guest| guest.state)
     }
 
     /// The VMs of this cluster whose guests are on and so have their disks open.
     pub fn active(&self) -> Vec<VmId> {
-        lock(&self.world).guests.iter().filter(|(_, g)| g.ours && g.state.is_active()).map(|(vm, _)| *vm).collect()
+        self.world.lock().guests.iter().filter(|(_, g)| g.ours && g.state.is_active()).map(|(vm, _)| *vm).collect()
     }
 
     /// Returns all recorded calls that change something, in order, and clears the record.
     pub fn take_changes(&self) -> Vec<(HypervisorOp, VmId)> {
-        std::mem::take(&mut lock(&self.world).changes)
+        std::mem::take(&mut self.world.lock().changes)
     }
 }

@@ -8,6 +8,7 @@ use super::{
     session::{Result, Session, refused},
 };
 use crate::{BlockJob, BlockJobs, Cause, FirmwareFiles, HypervisorError, tpm_file, xml::mirror_xml};
+use async_trait::async_trait;
 use quick_xml::escape::escape;
 use serde::Deserialize;
 use std::{
@@ -15,7 +16,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use virt::{error::Error, sys};
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::{CephAccess, GuestStep, Merge, is_on_ceph};
 

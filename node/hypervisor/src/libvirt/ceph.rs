@@ -12,7 +12,6 @@ use super::{
 use crate::{Cause, Domain, HypervisorError, xml::ceph_secret};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use virt::{error::ErrorNumber, sys};
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 use waifud_storage::volumes::CephAccess;
 
@@ -25,12 +24,12 @@ pub(super) fn names_ceph(xml: &str) -> bool {
 
 impl Libvirt {
     pub(super) fn is_on_ceph(&self, vm: VmId) -> bool {
-        let is_marked = lock(&self.marks).get(&vm).is_some_and(|one| one.as_ref().is_some_and(|one| one.mark.on_ceph));
-        is_marked || lock(&self.on_ceph).contains(&vm)
+        let is_marked = self.marks.lock().get(&vm).is_some_and(|one| one.as_ref().is_some_and(|one| one.mark.on_ceph));
+        is_marked || self.on_ceph.lock().contains(&vm)
     }
 
     pub(super) fn note_ceph(&self, vm: VmId, on_ceph: bool) {
-        let mut all = lock(&self.on_ceph);
+        let mut all = self.on_ceph.lock();
         if on_ceph {
             all.insert(vm)
         } else {
@@ -51,7 +50,7 @@ impl Libvirt {
     /// Looks at a domain. Only the state and the mark are known of a guest on Ceph whose QEMU does not answer, and of one
     /// that is starting: libvirt would give its XML only afterwards.
     pub(super) async fn look_at(&self, vm: VmId) -> Result<Option<Domain>> {
-        let is_known = lock(&self.on_ceph).contains(&vm);
+        let is_known = self.on_ceph.lock().contains(&vm);
         let look = move |session: &Session| match session.outline(vm)? {
             Some((domain, on_ceph)) if on_ceph || is_known => Ok(Some((domain, true))),
             Some((domain, _)) if domain.is_starting() => Ok(Some((domain, false))),

@@ -10,7 +10,6 @@ use crate::{
 };
 use std::time::Duration;
 use tokio::time::timeout;
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// How long a query about a guest may wait for its agent.
@@ -21,11 +20,11 @@ impl Libvirt {
     pub(super) async fn use_cpus(&self, vm: VmId, what: &'static str, wanted: u32) -> Result<(), HypervisorError> {
         match Agent::new(self, vm).use_cpus(wanted).await {
             Ok(None) => {
-                lock(&self.used_cpus).remove(&vm);
+                self.used_cpus.lock().remove(&vm);
                 Ok(())
             }
             Ok(Some(IdleCpus { online, why })) => {
-                lock(&self.used_cpus).insert(vm, online);
+                self.used_cpus.lock().insert(vm, online);
                 Err(HypervisorError::NotLive { vm, what, why: Cause::new(why) })
             }
             // Without an agent, the guest has to do it by itself, and there is no way to see whether it does.
@@ -40,10 +39,10 @@ impl Libvirt {
     /// it was rebooted from inside.
     pub(super) async fn with_used_cpus(&self, mut domain: Domain) -> Domain {
         let vm = domain.vm;
-        let known = lock(&self.used_cpus).get(&vm).copied();
+        let known = self.used_cpus.lock().get(&vm).copied();
         let Some(known) = known else { return domain };
         if !domain.state.is_active() {
-            lock(&self.used_cpus).remove(&vm);
+            self.used_cpus.lock().remove(&vm);
             return domain;
         }
         let Some(live) = &mut domain.live else { return domain };
@@ -52,7 +51,7 @@ impl Libvirt {
         if online < live.cpus.current {
             live.cpus.current = online;
         } else {
-            lock(&self.used_cpus).remove(&vm);
+            self.used_cpus.lock().remove(&vm);
         }
         domain
     }

@@ -10,13 +10,13 @@ use super::{
 use crate::{
     Cause, DomainDetails, Element, ForeignChange, ForeignDomain, ForeignDomains, HypervisorError, Mark, mark::NAMESPACE,
 };
+use async_trait::async_trait;
 use uuid::Uuid;
 use virt::{
     error::{Error, ErrorNumber},
     storage_vol::StorageVol,
     sys,
 };
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 
 const READ: &str = "read a domain";

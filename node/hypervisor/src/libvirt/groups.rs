@@ -15,7 +15,6 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, name::PoolName};
 
 /// How long to wait for a query that the caller can do without.
@@ -43,7 +42,7 @@ impl Libvirt {
             ("change", true) => Arc::clone(&self.change),
             // In other groups, pausing must not be ahead of a forced stop, because it waits for QEMU.
             ("stop" | "pause", true) => Arc::clone(&self.stop),
-            _ => Arc::clone(match lock(&self.rare).entry((name, group)) {
+            _ => Arc::clone(match self.rare.lock().entry((name, group)) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
                     new.insert(Arc::new(Lane::start(name, opener(&self.config, &self.marks, None), Arc::new(|_| ()))?))
@@ -63,15 +62,15 @@ impl Libvirt {
     }
 
     fn group_of(&self, vm: VmId) -> Group {
-        Group { on_ceph: self.is_on_ceph(vm), pools: lock(&self.pools).get(&vm).cloned().unwrap_or_default() }
+        Group { on_ceph: self.is_on_ceph(vm), pools: self.pools.lock().get(&vm).cloned().unwrap_or_default() }
     }
 
     /// Reads and remembers a guest's pools besides the default one. If that fails, the last ones stay.
     pub(super) async fn read_pools(&self, vm: VmId) -> BTreeSet<PoolName> {
         if let Some(places) = self.config.places.clone()
-            && let Ok(Ok(pools)) = waifud_tasks::spawn_blocking(move || places.named_pools(vm)).await
+            && let Ok(Ok(pools)) = tokio::task::spawn_blocking(move || places.named_pools(vm)).await
         {
-            lock(&self.pools).insert(vm, pools);
+            self.pools.lock().insert(vm, pools);
         }
         self.group_of(vm).pools
     }
@@ -82,10 +81,10 @@ impl Libvirt {
         // After a start of the daemon, only the marks tell which are on Ceph. A listing reads them.
         let domains = self.look.call(what, self.config.look, Session::list).await?;
         let all: BTreeSet<_> = domains.iter().map(|domain| domain.vm).collect();
-        lock(&self.pools).retain(|vm, _| all.contains(vm));
+        self.pools.lock().retain(|vm, _| all.contains(vm));
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
         for vm in domains.iter().filter(|domain| domain.state.is_active()).map(|domain| domain.vm) {
-            if !lock(&self.pools).contains_key(&vm) {
+            if !self.pools.lock().contains_key(&vm) {
                 self.read_pools(vm).await;
             }
             groups.entry(self.group_of(vm)).or_default().insert(vm);

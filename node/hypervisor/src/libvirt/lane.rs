@@ -12,10 +12,11 @@
 
 use super::session::Session;
 use crate::{Cause, Health, HypervisorError};
+use parking_lot::Mutex;
 use std::{
     fmt,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
         mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
@@ -24,7 +25,6 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
-use waifud_common::mutex::lock;
 
 /// How many calls may wait for the thread. More would only wait longer: a start takes a third of a second.
 const QUEUE: usize = 64;
@@ -57,15 +57,15 @@ struct Worker {
 
 impl Worker {
     fn enter(&self, what: &'static str) {
-        *lock(&self.busy) = Some((Instant::now(), what));
+        *self.busy.lock() = Some((Instant::now(), what));
     }
 
     fn leave(&self) {
-        *lock(&self.busy) = None;
+        *self.busy.lock() = None;
     }
 
     fn stuck_for(&self, deadline: Duration) -> bool {
-        lock(&self.busy).is_some_and(|(since, _)| since.elapsed() >= deadline)
+        self.busy.lock().is_some_and(|(since, _)| since.elapsed() >= deadline)
     }
 }
 
@@ -167,7 +167,7 @@ impl Lane {
 
     fn give_up(&self, worker: &Worker, what: &'static str) {
         if !worker.given_up.is_cancelled() {
-            let what = lock(&worker.busy).map_or(what, |(_, what)| what);
+            let what = worker.busy.lock().map_or(what, |(_, what)| what);
             tracing::warn!(lane = self.name, what, "libvirt does not respond; abandoning the connection");
             worker.given_up.cancel();
             (self.report)(Health::Hung { what });
@@ -179,7 +179,7 @@ impl Lane {
 
     /// The current thread, or a new one if there is none or it was abandoned.
     fn worker(&self, what: &'static str, after: Duration) -> Result<Arc<Worker>, HypervisorError> {
-        let mut current = lock(&self.worker);
+        let mut current = self.worker.lock();
         if let Some(worker) = current.as_ref().filter(|worker| !worker.given_up.is_cancelled()) {
             return Ok(Arc::clone(worker));
         }

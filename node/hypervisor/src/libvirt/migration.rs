@@ -13,6 +13,7 @@ use super::{
 use crate::{
     Cause, Channel, Channels, Element, HostFacts, HypervisorError, Line, Migrations, Outbound, xml::mirror_xml,
 };
+use async_trait::async_trait;
 use std::{
     fs, io,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
@@ -27,7 +28,6 @@ use tokio::{
 };
 use virt::{domain::MigrateParameters, sys};
 use waifud_common::files;
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::ceph_path;
 

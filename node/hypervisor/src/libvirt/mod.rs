@@ -51,20 +51,20 @@ use super::{
     HypervisorError, Line, StartMode, Usage, pty::Pty,
 };
 use adjust::{Awaited, Progress};
+use async_trait::async_trait;
 use lane::{Lane, Opener, Report};
+use parking_lot::Mutex;
 use session::{Marks, Session};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
     sync::{broadcast, watch},
     time::{Instant, sleep},
 };
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
     name::{Names, PoolName, VmName},
@@ -167,7 +167,7 @@ impl Libvirt {
     fn set_clock(&self, vm: VmId) {
         let agent = self.lane_of(vm, "agent");
         let within = self.config.look;
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             match async { agent?.call("set a guest's clock", within, move |session| session.set_clock(vm)).await }.await
             {
                 Ok(true) => tracing::debug!(%vm, "set the guest's clock after a pause"),
@@ -184,7 +184,7 @@ impl Libvirt {
     fn press_keys(&self, vm: VmId) {
         let Ok(lane) = self.lane_of(vm, "console") else { return };
         let within = self.config.look;
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             for _ in 0..KEY_PRESSES {
                 match lane.call("press a key", within, move |session| session.press_key(vm)).await {
                     Ok(true) => sleep(Duration::from_secs(1)).await,
@@ -224,7 +224,7 @@ fn opener(config: &LibvirtConfig, marks: &Marks, events: Option<broadcast::Sende
                 let Some(vm) = session::vm_of(uuid) else { return };
                 let kind = state::event_kind(event);
                 if kind == DomainEventKind::Definition {
-                    lock(&marks).remove(&vm);
+                    marks.lock().remove(&vm);
                 }
                 // Having no receivers is not an error.
                 let _ = events.send(DomainEvent { vm: Some(vm), kind });
@@ -242,7 +242,7 @@ struct LaneHealth {
 
 impl LaneHealth {
     fn set(&self, lane: usize, health: Health) {
-        let mut lanes = lock(&self.lanes);
+        let mut lanes = self.lanes.lock();
         lanes[lane] = health;
         let severity = |health: &Health| match health {
             Health::Up => 0,

@@ -11,14 +11,14 @@ use super::{
     session::{Result, Session, failed},
 };
 use crate::{Cause, Element, HypervisorError};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use uuid::Uuid;
 use virt::{error::ErrorNumber, sys};
-use waifud_common::mutex::lock;
 
 const WHAT: &str = "try a guest's hardware";
 
@@ -67,13 +67,13 @@ impl Libvirt {
         let xml = probe_xml(domain).map_err(|source| HypervisorError::Failed { what: WHAT, source })?;
         let answers = Arc::clone(&self.probed);
         let ask = move |session: &Session| {
-            lock(&answers).retain(|_, (at, _)| at.elapsed() < VALID_FOR);
-            let known = lock(&answers).get(&xml).map(|(_, answer)| answer.clone());
+            answers.lock().retain(|_, (at, _)| at.elapsed() < VALID_FOR);
+            let known = answers.lock().get(&xml).map(|(_, answer)| answer.clone());
             if known.is_some() || session.mock {
                 return Ok(known.flatten());
             }
             let answer = session.probe(&xml)?;
-            lock(&answers).insert(xml, (Instant::now(), answer.clone()));
+            answers.lock().insert(xml, (Instant::now(), answer.clone()));
             Ok(answer)
         };
         self.rare_lane("probe", false)?.call(WHAT, self.config.change, ask).await

@@ -17,13 +17,14 @@ use crate::{
     Cause, Domain, DomainState, HypervisorError, Live, LiveDisk, Mark,
     mark::{NAMESPACE, PREFIX},
 };
+use parking_lot::Mutex;
 use quick_xml::events::Event;
 use std::{
     collections::HashMap,
     net::Ipv4Addr,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use uuid::Uuid;
 use virt::{
@@ -31,7 +32,6 @@ use virt::{
     error::{Error, ErrorDomain, ErrorNumber},
     sys,
 };
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{ClusterId, VmId},
     size::ByteSize,
@@ -109,7 +109,7 @@ impl Session {
         if let Some(listener) = listener {
             connection.listen(listener).map_err(|e| cause(&e))?;
             // Definitions may have changed while there was no listener.
-            lock(&marks).clear();
+            marks.lock().clear();
         }
         Ok(Self { connection, cluster, mock: uri.starts_with("test:"), marks })
     }
@@ -348,12 +348,12 @@ impl Session {
     }
 
     pub(super) fn remembered(&self, vm: VmId, handle: &Handle) -> Result<Option<Marked>> {
-        if let Some(known) = lock(&self.marks).get(&vm) {
+        if let Some(known) = self.marks.lock().get(&vm) {
             return Ok(known.clone());
         }
         match self.mark(vm, handle) {
             Ok(marked) => {
-                lock(&self.marks).insert(vm, marked.clone());
+                self.marks.lock().insert(vm, marked.clone());
                 Ok(marked)
             }
             // The domain was removed after the listing.
@@ -363,7 +363,7 @@ impl Session {
     }
 
     pub(super) fn forget(&self, vm: VmId) {
-        lock(&self.marks).remove(&vm);
+        self.marks.lock().remove(&vm);
     }
 }
 

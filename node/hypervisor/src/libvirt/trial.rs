@@ -7,8 +7,8 @@ use super::{
     session::{Result, Session, has_agent, refused},
 };
 use crate::{DomainSpec, TrialState, Trials, xml::trial_xml};
+use async_trait::async_trait;
 use virt::{error::ErrorNumber, sys};
-use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
 
 const WHAT: &str = "boot for a test";

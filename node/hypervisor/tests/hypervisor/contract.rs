@@ -2,6 +2,7 @@
 //! runs, a real libvirt with QEMU. `WAIFUD_TEST_LIBVIRT_URI` names the latter, and `WAIFUD_TEST_LIBVIRT_NETWORK` its guests' network
 //! (`default` if unset).
 
+use async_trait::async_trait;
 use std::{
     fs::File,
     net::Ipv4Addr,
@@ -24,7 +25,6 @@ use waifud_hypervisor::{
     fake::FakeHypervisor,
     libvirt::{Libvirt, LibvirtConfig},
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     hardware::{CpuModel, Firmware},
     ids::{ClusterId, Generation, VmId},

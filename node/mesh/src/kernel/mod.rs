@@ -9,14 +9,13 @@ mod plan;
 mod service;
 mod wire;
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-use waifud_common::mutex::lock;
 
-use waifud_macros::async_trait;
+use async_trait::async_trait;
 
 use crate::config::{Interface, Kind, MeshConfig, PeerConfig, PeerStatus, metadata_network};
 use crate::error::MeshError;
@@ -88,7 +87,7 @@ impl Mesh for KernelMesh {
 
     async fn apply(&self, config: &MeshConfig) -> Result<(), MeshError> {
         config.check()?;
-        let before = lock(&self.applied).clone();
+        let before = self.applied.lock().clone();
         let mut wire = WireguardNetlink::open()?;
         let device = wire.device(&self.name).await?;
         let mut wanted = config.peers.clone();
@@ -105,14 +104,14 @@ impl Mesh for KernelMesh {
         }
         wire.change(&self.name, &plan::plan(&wanted, &device.peers, &before)).await?;
         self.service.host_is(host_end(config));
-        *lock(&self.applied) = config.peers.clone();
+        *self.applied.lock() = config.peers.clone();
         Ok(())
     }
 
     async fn status(&self) -> Result<Vec<PeerStatus>, MeshError> {
         let device = WireguardNetlink::open()?.device(&self.name).await?;
         let mut seen: HashMap<_, _> = device.peers.into_iter().map(|peer| (peer.config.public_key, peer)).collect();
-        let applied = lock(&self.applied);
+        let applied = self.applied.lock();
         Ok(applied.iter().filter_map(|peer| seen.remove(&peer.public_key)).map(|peer| peer.status()).collect())
     }
 

@@ -4,8 +4,7 @@
 //! channel; replies take the opposite way. Messages are passed between the ends by function calls, so no packet can
 //! leave the machine, and a flood of handshakes from outside cannot affect this tunnel.
 
-use std::sync::Mutex;
-use waifud_common::mutex::lock;
+use parking_lot::Mutex;
 
 use boringtun::noise::{Tunn, TunnResult};
 use bytes::Bytes;
@@ -68,7 +67,7 @@ impl MetadataPeer {
     /// Passes a packet for the metadata address to the service. If there is no room, the packet is dropped, and its
     /// sender has to retransmit.
     pub(super) fn pass_to_service(&self, packet: &[u8]) {
-        let mut ends = lock(&self.ends);
+        let mut ends = self.ends.lock();
         ends.send(End::Host, packet, &mut |end, packet| {
             if end == End::Service {
                 match self.to_service.try_send(Bytes::copy_from_slice(packet)) {
@@ -86,7 +85,7 @@ impl MetadataPeer {
             tracing::debug!("dropped a packet of the metadata service with a wrong source");
             return;
         }
-        let mut ends = lock(&self.ends);
+        let mut ends = self.ends.lock();
         ends.send(End::Service, packet, &mut |end, packet| {
             if end == End::Host {
                 deliver(packet);
@@ -96,7 +95,7 @@ impl MetadataPeer {
 
     /// Must be called at every tick, to renew the keys.
     pub(super) fn tick(&self) {
-        let mut ends = lock(&self.ends);
+        let mut ends = self.ends.lock();
         for end in [End::Host, End::Service] {
             let ends = &mut *ends;
             let tunn = match end {

@@ -19,13 +19,13 @@ mod table;
 mod tun;
 mod udp;
 
+use parking_lot::Mutex;
 use std::io;
-use std::sync::{Arc, Mutex};
-use waifud_common::mutex::lock;
+use std::sync::Arc;
 
+use async_trait::async_trait;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
-use waifud_macros::async_trait;
 
 use crate::config::{Interface, Kind, MeshConfig, PeerStatus};
 use crate::error::MeshError;
@@ -160,7 +160,7 @@ impl UserspaceMesh {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Running) -> T) -> Result<T, MeshError> {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         let why = || self.ended.borrow().clone().unwrap_or_else(|| "as requested".to_owned());
         running.as_mut().map(work).ok_or_else(|| MeshError::Stopped(why()))
     }
@@ -196,8 +196,8 @@ impl Mesh for UserspaceMesh {
 
     async fn stop(&self) {
         self.stop.cancel();
-        lock(&self.running).take();
-        let threads = std::mem::take(&mut *lock(&self.threads));
+        self.running.lock().take();
+        let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             // An error also means that the thread has ended.
             let _ = thread.await;

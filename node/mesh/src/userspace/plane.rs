@@ -2,8 +2,9 @@
 //!
 //! The table and the socket are always replaced as a whole; each direction fetches them once for each batch.
 
+use parking_lot::RwLock;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use boringtun::noise::TunnResult;
@@ -42,19 +43,19 @@ impl Plane {
     }
 
     pub(super) fn table(&self) -> Arc<Table> {
-        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.table.read())
     }
 
     pub(super) fn set_table(&self, table: Table) {
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
+        *self.table.write() = Arc::new(table);
     }
 
     pub(super) fn udp(&self) -> Arc<Udp> {
-        Arc::clone(&self.udp.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.udp.read())
     }
 
     pub(super) fn set_udp(&self, udp: Arc<Udp>) {
-        *self.udp.write().unwrap_or_else(PoisonError::into_inner) = udp;
+        *self.udp.write() = udp;
     }
 
     /// Renews keys, repeats handshakes, and sends keep-alives.

@@ -3,10 +3,10 @@
 //! The next table is computed from the current one and the new configuration. Peers that remain keep their [`Peer`]
 //! with its sessions; new peers are returned in a list. Nothing here sends packets.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
-use waifud_common::mutex::lock;
+use std::sync::Arc;
 
 use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;
@@ -51,7 +51,7 @@ pub(super) struct Session {
 impl Peer {
     pub(super) fn lock(&self) -> MutexGuard<'_, Session> {
         // A panic in boringtun concerns one packet; the next handshake checks the state that it left.
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(super) fn status(&self) -> PeerStatus {

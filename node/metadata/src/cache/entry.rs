@@ -11,12 +11,8 @@
 //! generation it needs.
 
 use blake3::Hash;
-use std::{
-    collections::HashMap,
-    net::Ipv4Addr,
-    str::FromStr,
-    sync::{Arc, PoisonError, RwLock},
-};
+use parking_lot::RwLock;
+use std::{collections::HashMap, net::Ipv4Addr, str::FromStr, sync::Arc};
 use waifud_cloudinit::{Documents, Instance};
 use waifud_model::ids::{ClusterId, Generation, VmId};
 
@@ -99,7 +95,7 @@ impl Seal {
 
     /// Replaces the secret, also in all clones.
     pub(super) fn use_secret(&self, secret: &[u8]) {
-        *self.key.write().unwrap_or_else(PoisonError::into_inner) = blake3::derive_key(CONTEXT, secret);
+        *self.key.write() = blake3::derive_key(CONTEXT, secret);
     }
 
     pub(super) fn vm_key(&self, vm: VmId) -> String {
@@ -156,7 +152,7 @@ impl Seal {
     }
 
     fn mac(&self, fields: &[impl AsRef<[u8]>]) -> Hash {
-        let key = *self.key.read().unwrap_or_else(PoisonError::into_inner);
+        let key = *self.key.read();
         let mut hasher = blake3::Hasher::new_keyed(&key);
         let cluster = self.cluster.to_string();
         for field in std::iter::once(cluster.as_bytes()).chain(fields.iter().map(AsRef::as_ref)) {

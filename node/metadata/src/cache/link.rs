@@ -10,15 +10,12 @@
 //! If the server rejects a command (it is full, read-only, or denies access), it still works, so the breaker stays
 //! closed.
 
+use parking_lot::{Mutex, MutexGuard};
 use redis::{
     AsyncConnectionConfig, Client, ErrorKind, FromRedisValue, Pipeline, RedisError, aio::MultiplexedConnection,
 };
-use std::{
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use waifud_common::mutex::lock;
 
 /// How long calls are blocked after a failure: initial and maximum.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -52,7 +49,7 @@ impl Link {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Checks whether a call is allowed now. While the breaker is open, one call in each pause is allowed.

@@ -8,17 +8,17 @@ use super::{
     link::{CallError, Link},
     seconds_now,
 };
+use parking_lot::{Mutex, MutexGuard};
 use redis::Pipeline;
 use std::{
     collections::BTreeMap,
     net::Ipv4Addr,
     ops::Bound::{Excluded, Unbounded},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// The maximum size of the queue, in bytes: enough for a hundred VMs with the largest user-data, or some ten thousand
@@ -66,7 +66,7 @@ struct Waiting {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        lock(&self.waiting)
+        self.waiting.lock()
     }
 
     pub(super) fn push(&self, vm: VmId, change: Change) -> Result<(), QueueFull> {

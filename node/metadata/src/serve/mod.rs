@@ -22,9 +22,9 @@ mod phone_home;
 pub(crate) mod tests;
 mod token;
 
+use async_trait::async_trait;
 use std::{net::Ipv4Addr, sync::Arc};
 use waifud_cloudinit::Documents;
-use waifud_macros::async_trait;
 
 pub use answer::{Service, router};
 pub use connections::run;

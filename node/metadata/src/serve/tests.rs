@@ -8,13 +8,11 @@ use crate::stack::{
 use axum::{Router, body::Body};
 use http::{Request, StatusCode};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     net::SocketAddrV4,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime},
 };
 use tokio::{
@@ -101,14 +99,14 @@ impl Guests for FakeGuests {
     }
 
     fn asked(&self, address: Ipv4Addr) {
-        self.asked.lock().unwrap().push(address);
+        self.asked.lock().push(address);
     }
 
     async fn cloud_init_done(&self, documents: &Documents) -> Result<(), GuestsError> {
         if self.deaf.load(Ordering::Relaxed) {
             return Err(GuestsError("libvirtd is away".into()));
         }
-        self.done.lock().unwrap().push((documents.vm(), documents.instance()));
+        self.done.lock().push((documents.vm(), documents.instance()));
         Ok(())
     }
 }
@@ -191,13 +189,13 @@ async fn unknown_guests_and_unknown_paths_get_the_same_404() {
         let plain = answer.headers.keys().all(|name| name == "content-length");
         assert_eq!((answer.status.as_u16(), answer.body.as_str(), plain), (404, "", true), "{method} {path}");
     }
-    assert!(guests.asked.lock().unwrap().is_empty());
+    assert!(guests.asked.lock().is_empty());
     for path in
         ["/x", "/latest/user-data/../../etc", "/latest/meta-data/%69nstance-id", "/openstack/1999-01-01", "/vm-3"]
     {
         assert_eq!(status(&service, 2, "GET", path, &[]).await, 404, "{path}");
     }
-    assert_eq!(*guests.asked.lock().unwrap(), [address(2); 5]);
+    assert_eq!(*guests.asked.lock(), [address(2); 5]);
 }
 
 #[tokio::test]
@@ -333,7 +331,7 @@ impl Lab {
     /// Sends bytes from a guest, and returns everything until the service closes the connection.
     pub(super) async fn say(&self, guest: u8, bytes: &[u8]) -> String {
         let (guest, port) = {
-            let mut guests = self.guests.lock().unwrap();
+            let mut guests = self.guests.lock();
             let new = || (Guest::new(address(guest), &self.wire, self.to_stack.clone()), 3000);
             let (guest, port) = guests.entry(guest).or_insert_with(new);
             *port += 1;

@@ -3,6 +3,7 @@
 //! The stream (which reads and writes the socket's buffers) and the driver (which moves its packets) share the
 //! socket; each holds the lock only while it copies data, and never across an await.
 
+use parking_lot::{Mutex, MutexGuard};
 use smoltcp::{
     iface::{SocketHandle, SocketSet},
     socket::tcp,
@@ -10,13 +11,9 @@ use smoltcp::{
 };
 use std::{
     net::SocketAddrV4,
-    sync::{
-        Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 use tokio::sync::Notify;
-use waifud_common::mutex::lock;
 
 /// The size of the receive buffer. Requests have a few hundred bytes, and their headers are limited to twice this
 /// size; more data waits at the sender.
@@ -77,7 +74,7 @@ impl Connection {
 
     /// Locks the socket. The lock ignores poisoning: if a packet makes smoltcp panic, the driver aborts that socket.
     pub(super) fn lock(&self) -> MutexGuard<'_, Socket> {
-        lock(&self.socket)
+        self.socket.lock()
     }
 
     pub(super) fn release(&self) {
@@ -101,7 +98,7 @@ pub(super) struct Notifier {
 impl Notifier {
     pub(super) fn notify(&self, connection: &Connection) {
         if !connection.queued.swap(true, Ordering::AcqRel) {
-            lock(&self.waiting).push(connection.peer);
+            self.waiting.lock().push(connection.peer);
             self.changed.notify_one();
         }
     }
@@ -118,6 +115,6 @@ impl Notifier {
 
     /// Moves the queued connections to `into`, which must be empty.
     pub(super) fn take(&self, into: &mut Vec<SocketAddrV4>) {
-        std::mem::swap(&mut *lock(&self.waiting), into);
+        std::mem::swap(&mut *self.waiting.lock(), into);
     }
 }

@@ -49,7 +49,7 @@ async fn on<T: Send + 'static>(
     work: impl FnOnce(Link) -> io::Result<T> + Send + 'static,
 ) -> Result<T, NetworkError> {
     let name = interface.to_owned();
-    let done = waifud_tasks::spawn_blocking(move || work(Link::open(&name)?)).await;
+    let done = tokio::task::spawn_blocking(move || work(Link::open(&name)?)).await;
     done.map_err(io::Error::other)
         .flatten()
         .map_err(|source| NetworkError::Arp { interface: interface.to_owned(), source })

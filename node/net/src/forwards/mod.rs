@@ -110,7 +110,7 @@ impl Filter {
             nft(&["-f", "-"], &rules::render(table)).await?;
             let wanted = table.clone();
             let host = host.clone();
-            let ended = waifud_tasks::spawn_blocking(move || flows::end_outdated(&wanted, &host)).await;
+            let ended = tokio::task::spawn_blocking(move || flows::end_outdated(&wanted, &host)).await;
             ended.map_err(io::Error::other).flatten().map_err(NetworkError::Connections)?;
         }
         self.seen = nftables::generation().map_err(unreadable)?;

@@ -22,8 +22,8 @@ pub use replica::Replica;
 pub use server::{DEFAULT_LISTEN, NameServer};
 pub use zone::{TTL, Zone, reverse_zones};
 
+use async_trait::async_trait;
 use std::{error::Error, fmt::Debug, net::Ipv4Addr};
-use waifud_macros::async_trait;
 use waifud_model::name::{NodeName, VmName};
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 //! cluster, but lookups never wait for another node.
 
 use super::{Owner, Records, RecordsError};
+use async_trait::async_trait;
 use std::net::Ipv4Addr;
 use waifud_consensus::{Handle, ReadError};
-use waifud_macros::async_trait;
 use waifud_model::{
     name::{NodeName, VmName},
     network::gateway,

@@ -6,17 +6,12 @@ use hickory_proto::{
     op::{Edns, Message, OpCode, Query, ResponseCode},
     rr::{DNSClass, Name, RecordType},
 };
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
 };
-use waifud_common::mutex::lock;
 
 /// Records in memory.
 #[derive(Debug, Default)]
@@ -27,14 +22,14 @@ pub(crate) struct Book {
 
 impl Book {
     pub(crate) fn set(&self, vm: &str, ip: &str) {
-        lock(&self.vms).insert(vm.to_owned(), ip.parse().unwrap());
+        self.vms.lock().insert(vm.to_owned(), ip.parse().unwrap());
     }
 
     fn read<T>(&self, read: impl FnOnce(&BTreeMap<String, Ipv4Addr>) -> T) -> Result<T, RecordsError> {
         if self.broken {
             return Err(RecordsError("the disk is gone".into()));
         }
-        Ok(read(&self.vms.lock().unwrap()))
+        Ok(read(&self.vms.lock()))
     }
 }
 

@@ -11,8 +11,8 @@ use super::{
     nftables::{self, Family, Rule},
     turns,
 };
+use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fmt::Debug, fs, net::Ipv4Addr, sync::Arc};
-use waifud_macros::async_trait;
 use waifud_model::{firewall::Policy, vm::Mac};
 
 pub use nftables::deletions;

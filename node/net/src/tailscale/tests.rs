@@ -7,8 +7,9 @@ use super::{
 };
 use axum::{Json, Router, extract::State, routing::get};
 use http::HeaderMap;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::{net::UnixListener, task::JoinHandle};
 use waifud_model::ids::NodeId;
 
@@ -35,11 +36,11 @@ impl Tailscaled {
     }
 
     fn routes(&self) -> Value {
-        self.prefs.lock().unwrap()["AdvertiseRoutes"].clone()
+        self.prefs.lock()["AdvertiseRoutes"].clone()
     }
 
     fn writes(&self) -> u32 {
-        *self.writes.lock().unwrap()
+        *self.writes.lock()
     }
 }
 
@@ -56,7 +57,7 @@ fn welcome(headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
 
 async fn read(State(this): State<Arc<Tailscaled>>, headers: HeaderMap) -> Answer {
     welcome(&headers)?;
-    Ok(Json(this.prefs.lock().unwrap().clone()))
+    Ok(Json(this.prefs.lock().clone()))
 }
 
 async fn write(State(this): State<Arc<Tailscaled>>, headers: HeaderMap, body: String) -> Answer {
@@ -65,7 +66,7 @@ async fn write(State(this): State<Arc<Tailscaled>>, headers: HeaderMap, body: St
         return Err((StatusCode::FORBIDDEN, "prefs write access denied\n".to_owned()));
     }
     let change: Value = serde_json::from_str(&body).map_err(|e| (StatusCode::BAD_REQUEST, e.to_string()))?;
-    let mut prefs = this.prefs.lock().unwrap();
+    let mut prefs = this.prefs.lock();
     if change["AdvertiseRoutesSet"] == true {
         for route in change["AdvertiseRoutes"].as_array().into_iter().flatten() {
             let net: ipnet::IpNet = route.as_str().unwrap().parse().unwrap();
@@ -76,7 +77,7 @@ async fn write(State(this): State<Arc<Tailscaled>>, headers: HeaderMap, body: St
         }
         prefs["AdvertiseRoutes"] = change["AdvertiseRoutes"].clone();
     }
-    *this.writes.lock().unwrap() += 1;
+    *this.writes.lock() += 1;
     Ok(Json(prefs.clone()))
 }
 
@@ -112,14 +113,14 @@ async fn only_our_route_is_added_and_removed() {
     assert_eq!(tailscale.ensure(&own(), &[]).await.unwrap(), Advertised::Already);
     assert_eq!(tailscaled.writes(), 1, "an existing route is not written again");
     // Somebody replaces the routes by hand: ours is added again, the new ones are kept.
-    tailscaled.prefs.lock().unwrap()["AdvertiseRoutes"] = json!(["172.20.0.0/16"]);
+    tailscaled.prefs.lock()["AdvertiseRoutes"] = json!(["172.20.0.0/16"]);
     assert_eq!(tailscale.ensure(&own(), &[]).await.unwrap(), Advertised::Changed);
     assert_eq!(tailscaled.routes(), json!(["172.20.0.0/16", "10.77.3.0/24"]));
     for expected in [Advertised::Changed, Advertised::Already] {
         assert_eq!(tailscale.withdraw(&own()).await.unwrap(), expected);
         assert_eq!(tailscaled.routes(), json!(["172.20.0.0/16"]));
     }
-    let rest = tailscaled.prefs.lock().unwrap().clone();
+    let rest = tailscaled.prefs.lock().clone();
     assert_eq!((rest["Hostname"].as_str(), rest["NoSNAT"].as_bool()), (Some("n1"), Some(false)));
 }
 

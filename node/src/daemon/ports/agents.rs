@@ -1,26 +1,26 @@
 //! Gives the web crate access to the agents in this node's guests, once this node can run guests.
 
 use crate::host::random;
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::{sync::mpsc, time::Instant};
 use waifud_api::agent::{ExecOutput, ExecRequest, GuestAgent};
-use waifud_common::mutex::lock;
 use waifud_control::ports::{AgentError as PortError, GuestAgents, NewFile};
 use waifud_hypervisor::{
     AgentError, Hypervisor,
     agent::{self, Agent, AgentInfo},
 };
-use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
 
 /// How long an answer about an agent is used again. An agent that hangs must not be asked for every viewer of its VM.
@@ -64,7 +64,7 @@ impl Shared {
                 None
             }
         };
-        lock(&self.known).insert(vm, (Instant::now(), agent.clone()));
+        self.known.lock().insert(vm, (Instant::now(), agent.clone()));
         agent
     }
 }
@@ -73,7 +73,7 @@ impl Shared {
 impl GuestAgents for NodeAgents {
     async fn info(&self, vm: VmId) -> Option<GuestAgent> {
         {
-            let mut known = lock(&self.0.known);
+            let mut known = self.0.known.lock();
             known.retain(|other, (at, _)| *other == vm || at.elapsed() < FRESH);
             let before = known.get(&vm).cloned();
             if let Some((at, agent)) = &before
@@ -86,7 +86,7 @@ impl GuestAgents for NodeAgents {
         }
         let shared = Arc::clone(&self.0);
         // The answer is remembered even if this caller stops waiting for it.
-        waifud_tasks::spawn(async move { shared.ask(vm).await }).await.ok().flatten()
+        tokio::spawn(async move { shared.ask(vm).await }).await.ok().flatten()
     }
 
     async fn exec(&self, vm: VmId, command: ExecRequest) -> Result<BoxStream<'static, ExecOutput>, PortError> {
@@ -109,7 +109,7 @@ impl GuestAgents for NodeAgents {
         let hypervisor = self.hypervisor()?;
         let name = hex::encode(random::bytes::<16>());
         // The unfinished file is deleted even if this caller stops waiting.
-        let written = waifud_tasks::spawn(async move {
+        let written = tokio::spawn(async move {
             Agent::new(&*hypervisor, vm).replace_file(&file.path, &name, file.mode, contents).await
         });
         written.await.unwrap_or(Err(AgentError::Unanswered)).map_err(refused)

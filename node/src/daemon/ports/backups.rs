@@ -1,5 +1,6 @@
 //! Gives the web crate this node's part in backups.
 
+use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use waifud_api::{
@@ -12,7 +13,6 @@ use waifud_common::{
     clock::{Clock as _, SystemClock},
 };
 use waifud_control::ports::{self, BackupsError, Probe, Upload, WantedRepository};
-use waifud_macros::async_trait;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,

@@ -1,10 +1,10 @@
 //! Gives the web crate access to this node's guest consoles once they exist. A machine that has just joined serves its API before it knows
 //! its subnet, and so before it can run guests.
 
+use async_trait::async_trait;
 use std::sync::{Arc, OnceLock};
 use waifud_api::console::LogsQuery;
 use waifud_control::ports::{Attached, ConsoleError, Consoles as Port, Line, Log, Viewer};
-use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
 use waifud_vms::console::Consoles;
 

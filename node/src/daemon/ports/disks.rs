@@ -6,6 +6,7 @@
 mod sweep;
 
 use super::unused_disks::UnusedDisks;
+use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -14,7 +15,6 @@ use std::{
 use tokio::{sync::Mutex, time::Instant};
 use waifud_api::disk::HostDisk;
 use waifud_control::ports::{DiskRefused, Disks, DisksError};
-use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     hardware::DataDisk,
@@ -45,7 +45,7 @@ impl NodeDisks {
         work: impl FnOnce(Deleted) -> Result<T, VolumeError> + Send + 'static,
     ) -> Result<T, DisksError> {
         let deleted = self.pools().await?.deleted();
-        Ok(waifud_tasks::spawn_blocking(move || work(deleted)).await??)
+        Ok(tokio::task::spawn_blocking(move || work(deleted)).await??)
     }
 
     /// One entry for each pool in which a move has left something behind.

@@ -1,6 +1,7 @@
 //! Gives the web crate the libvirt domains of this node that are no VMs, and lets the doctor mention them.
 
 use super::storage::{NodeStorage, failed};
+use async_trait::async_trait;
 use waifud_api::{
     doctor::{Check, Finding},
     domain::Domain,
@@ -8,7 +9,6 @@ use waifud_api::{
 use waifud_common::causes::chain;
 use waifud_control::ports::{Domains, OwnDomain, Probe, StorageError};
 use waifud_hypervisor::import::{Findings, Reading};
-use waifud_macros::async_trait;
 use waifud_model::{node::Node, vm::Vm};
 
 /// The doctor names at most this many domains.

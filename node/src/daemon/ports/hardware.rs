@@ -1,7 +1,9 @@
 //! Gives the web crate the devices, the time zones and the sockets of this machine.
 
 use crate::{config::Config, guests::forwards};
+use async_trait::async_trait;
 use std::path::PathBuf;
+use tokio::task::spawn_blocking;
 use waifud_api::{
     device::{DeviceChoice, FoundDevice},
     problem::ProblemCode,
@@ -9,7 +11,6 @@ use waifud_api::{
 use waifud_common::causes::chain;
 use waifud_control::ports::HostHardware;
 use waifud_hypervisor::devices;
-use waifud_macros::async_trait;
 use waifud_model::{
     forward::Forward,
     hardware::TimeZone,
@@ -18,7 +19,6 @@ use waifud_model::{
     storage::PoolKind,
     vm::Mac,
 };
-use waifud_tasks::spawn_blocking;
 
 #[derive(Debug)]
 pub(crate) struct MachineHardware {

@@ -1,11 +1,11 @@
 //! Carries the moves of VMs over QUIC.
 
 use crate::{daemon::Arrivals, host::threads::PeerThread};
+use async_trait::async_trait;
 use std::io;
 use tokio::sync::OnceCell;
 use waifud_gossip::peers::{BulkConnection, PeerStream, Peers, Protocol, Service};
 use waifud_hypervisor::Line;
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 use waifud_vms::moves::{Link, Links};
 

@@ -1,9 +1,9 @@
 //! Answers the pools' questions about their users from this node's copy of the state.
 
+use async_trait::async_trait;
 use std::collections::BTreeSet;
 use waifud_common::causes::chain;
 use waifud_consensus::{Handle, ReadError};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, VmId},
     name::{NodeName, PoolName},

@@ -123,8 +123,8 @@ impl GossipObserver {
     pub(crate) fn start(gossip: &Gossip, history: History, stop: CancellationToken) -> Self {
         let (sender, observed) = watch::channel(Arc::default());
         // First completes what a node that was away for long knows about the others.
-        waifud_tasks::spawn(new_members::search(gossip.clone(), new_members::file(gossip.dir()), stop.clone()));
-        waifud_tasks::spawn(follow(gossip.clone(), sender, stop));
+        tokio::spawn(new_members::search(gossip.clone(), new_members::file(gossip.dir()), stop.clone()));
+        tokio::spawn(follow(gossip.clone(), sender, stop));
         Self { observed, gossip: gossip.clone(), history }
     }
 }

@@ -7,11 +7,13 @@ use crate::{
     guests::{instance, lan::LAN},
     host::clock,
 };
+use async_trait::async_trait;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     iter,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::sync::{OnceCell, watch};
@@ -20,7 +22,6 @@ use waifud_api::{
     vm::{LastError, PendingChange},
 };
 use waifud_cloudinit::{Documents, seed};
-use waifud_common::mutex::lock;
 use waifud_consensus::{
     Applied, Handle, LinearizeError,
     state::{ReadError, View},
@@ -30,7 +31,6 @@ use waifud_control::{
     power::shutdown::Shutdown,
 };
 use waifud_gossip::membership::Gossip;
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, VmId},
     name::VmName,
@@ -84,7 +84,7 @@ impl ReplicaIntent {
     /// bytes. Must be called inside a runtime.
     pub fn new(me: NodeId, consensus: Handle, mtu: u16, overrides: Arc<Overrides>, shutdown: Shutdowns) -> Self {
         let (sender, changed) = watch::channel(0);
-        waifud_tasks::spawn(pass_on(consensus.applied(), overrides.changed(), shutdown.clone(), sender));
+        tokio::spawn(pass_on(consensus.applied(), overrides.changed(), shutdown.clone(), sender));
         let kept = Mutex::default();
         Self {
             me,
@@ -288,7 +288,7 @@ impl Intent for ReplicaIntent {
             })
         });
         let location = location.await?;
-        if location.is_none() && lock(&self.kept).insert(vm) {
+        if location.is_none() && self.kept.lock().insert(vm) {
             tracing::warn!(
                 %vm,
                 "the cluster does not know this VM, and no user has deleted it: its disks are kept, and its guest is \

@@ -1,5 +1,6 @@
 //! Gives the web crate the snapshots and jobs of this node's VMs.
 
+use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use std::{collections::BTreeMap, fs::File, sync::Arc, time::Duration};
 use tokio::{
@@ -18,7 +19,6 @@ use waifud_control::ports::{
     CephStatus, DiskBlock, DiskBlocks, Exported, Judgement, OwnSnapshot, Requested, Storage, StorageError, Survey,
     Upload,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     failover::FenceRights,
     ids::{NodeId, SnapshotId, VmId},

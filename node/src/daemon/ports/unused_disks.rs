@@ -2,6 +2,7 @@
 //! may be the only copy of some data.
 
 use super::storage::NodeStorage;
+use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error};
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{
@@ -9,7 +10,6 @@ use waifud_consensus::{
     state::{BySubject, EventQuery, ReadError, SubjectKey, View},
 };
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 use waifud_model::{
     event::Subject,
     ids::{NodeId, VmId},

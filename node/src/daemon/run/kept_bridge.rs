@@ -3,10 +3,10 @@
 //! Packet filters, routes and the services for guests all name the bridge, so the whole daemon must use the one that
 //! the guests are on. The doctor reports the setting that waits.
 
+use async_trait::async_trait;
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 
 /// Replaces the `configured` bridge if guests use another one. Then returns the probe that reports it.
 pub(super) fn keep(configured: &mut String) -> Option<Arc<dyn Probe>> {

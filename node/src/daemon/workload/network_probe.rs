@@ -1,11 +1,11 @@
 //! The doctor's findings about the guests' network: what could not be set up, or was removed and could not be restored;
 //! and packet filters of other programs that drop packets of guests.
 
+use async_trait::async_trait;
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 use waifud_net::{LibvirtNetwork, NetworkError, OtherFirewall};
 
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! What is in the way of forwards on this host: for one that a user adds, and for the doctor.
 
 use super::{Service, kept, listening, probes::strangers};
+use async_trait::async_trait;
 use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_control::{forwards::Forwards, ports::Probe};
-use waifud_macros::async_trait;
 use waifud_model::{forward::Forward, vm::Mac};
 use waifud_net::forwards::{Interfaces, Socket};
 use waifud_tasks::RoundError;

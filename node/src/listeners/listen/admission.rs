@@ -2,12 +2,12 @@
 //!
 //! In: the address of a new connection. Out: a [`Place`], which the connection holds until it ends, or nothing.
 
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
-use waifud_common::mutex::lock;
 
 /// How many connections may be open.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ impl Admission {
     /// The place of a new connection from `address`. None if there are too many connections.
     pub(super) fn admit(&self, address: IpAddr) -> Option<Place> {
         let address = counted(address);
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         let same = open.by_address.get(&address).copied().unwrap_or(0);
         if open.all >= self.limits.all || same >= self.limits.address {
             tracing::debug!(%address, all = open.all, same, "a connection was closed, because there are too many");
@@ -66,7 +66,7 @@ pub(super) struct Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         open.all -= 1;
         match open.by_address.get_mut(&self.address) {
             Some(count) if *count > 1 => *count -= 1,
@@ -92,7 +92,7 @@ mod tests {
         assert!(admission.admit("192.0.2.9".parse().unwrap()).is_none(), "there are three connections");
         drop((first, third));
         assert!(admission.admit(a).is_some());
-        assert_eq!(admission.open.lock().unwrap().by_address.len(), 1, "addresses without connections are forgotten");
+        assert_eq!(admission.open.lock().by_address.len(), 1, "addresses without connections are forgotten");
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use super::{ImageError, ImageStore};
 use crate::faults::Faults;
-use std::{collections::BTreeSet, path::PathBuf, sync::Mutex};
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, path::PathBuf};
 use waifud_model::{digest::Blake3, template::TemplateVersion};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,11 +23,11 @@ pub struct FakeImages {
 impl FakeImages {
     /// Puts a version here, as an import would.
     pub fn add(&self, version: Blake3) {
-        lock(&self.present).insert(version);
+        self.present.lock().insert(version);
     }
 
     pub fn remove(&self, version: Blake3) {
-        lock(&self.present).remove(&version);
+        self.present.lock().remove(&version);
     }
 }
 
@@ -45,6 +45,6 @@ impl ImageStore for FakeImages {
     }
 
     async fn present(&self, version: Blake3) -> bool {
-        lock(&self.present).contains(&version)
+        self.present.lock().contains(&version)
     }
 }

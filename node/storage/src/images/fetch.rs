@@ -12,18 +12,18 @@ use super::{
 };
 use bao_tree::io::DecodeError;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeSet, VecDeque},
     fmt, io,
     ops::Range,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::timeout,
 };
-use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// Nodes that are asked at once: more would not make a disk faster, and would load the whole cluster for one VM.
@@ -155,7 +155,7 @@ pub(super) async fn fetch(
     };
     let ended = join_all((0..sources).map(|_| fetch.source())).await;
     ended.into_iter().collect::<io::Result<Vec<()>>>().map_err(|source| FetchError::Store { version, source })?;
-    let faults = fetch.faults.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let faults = fetch.faults.into_inner();
     for (node, fault) in &faults.0 {
         tracing::warn!(%version, %node, %fault, "a node failed to give an image");
     }
@@ -172,10 +172,10 @@ impl Fetch<'_> {
     /// Works through the nodes, one after the other, until nothing is missing or no node is left.
     async fn source(&self) -> io::Result<()> {
         while !self.done() {
-            let Some(node) = lock(&self.spare).pop_front() else { break };
+            let Some(node) = self.spare.lock().pop_front() else { break };
             match self.node(node).await {
                 Ok(()) => {}
-                Err(Fault::Peer(fault)) => lock(&self.faults).0.push((node, fault)),
+                Err(Fault::Peer(fault)) => self.faults.lock().0.push((node, fault)),
                 Err(Fault::Local(error)) => {
                     // Nobody can store anything, so the others need not go on.
                     self.work.send_modify(|work| work.missing.clear());
@@ -248,7 +248,7 @@ impl Fetch<'_> {
         self.pace.wait(part.end - part.start).await;
         let answer = self.ask(holder, &part, true).await?;
         let (Answer::Referral(relay), _) = answer else { return self.store(part, answer).await };
-        if !lock(&self.failed_relays).contains(&relay) {
+        if !self.failed_relays.lock().contains(&relay) {
             drop(turn);
             if let Ok(Ok(answer)) = timeout(RELAY_WITHIN, self.ask(relay, &part, false)).await {
                 match self.store(part.clone(), answer).await {
@@ -257,7 +257,7 @@ impl Fetch<'_> {
                 }
             }
             tracing::debug!(%relay, "a node did not pass on a part of an image; its holder is asked instead");
-            lock(&self.failed_relays).insert(relay);
+            self.failed_relays.lock().insert(relay);
         }
         self.store(part.clone(), self.ask(holder, &part, false).await?).await
     }
@@ -280,7 +280,7 @@ impl Fetch<'_> {
         }
         let len = part.end - part.start;
         let image = self.image.clone();
-        match waifud_tasks::spawn_blocking(move || image.store(part, &bytes))
+        match tokio::task::spawn_blocking(move || image.store(part, &bytes))
             .await
             .map_err(|e| Fault::Local(e.into()))?
         {

@@ -285,5 +285,5 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, ImageError> {
     let broken =
         |e: tokio::task::JoinError| ImageError::Io { doing: "work on", path: "images".into(), source: e.into() };
-    waifud_tasks::spawn_blocking(work).await.map_err(broken)?
+    tokio::task::spawn_blocking(work).await.map_err(broken)?
 }

@@ -40,7 +40,7 @@ pub(super) fn argument(path: &Path) -> Result<&str, Refusal> {
 pub(super) async fn examine(path: PathBuf, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
     let task = {
         let path = path.clone();
-        waifud_tasks::spawn_blocking(move || inspect_file(&File::open(path)?, max_virtual))
+        tokio::task::spawn_blocking(move || inspect_file(&File::open(path)?, max_virtual))
     };
     match task.await {
         Ok(Ok(seen)) => Ok(seen),

@@ -12,7 +12,6 @@ use std::{
     path::{Path, PathBuf},
     time::SystemTime,
 };
-use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, size::ByteSize, template::ImageFormat};
 
 /// What reading an image showed.
@@ -52,18 +51,18 @@ impl Layout {
     /// Reads a whole version and compares it with its digest. What was found damaged is not read again before it changes.
     pub(super) fn verify(&self, version: Blake3, image: &Path) -> Result<Health, ImageError> {
         let now = modified(image).map_err(ImageError::io("read", image))?;
-        let known = lock(&self.damaged).get(&version).filter(|(_, at)| *at == now).map(|(health, _)| *health);
+        let known = self.damaged.lock().get(&version).filter(|(_, at)| *at == now).map(|(health, _)| *health);
         if let Some(health) = known {
             return Ok(health);
         }
         let health = self.compare(version, image)?;
         if health == Health::Whole {
-            lock(&self.damaged).remove(&version);
+            self.damaged.lock().remove(&version);
             let tree = self.tree(version);
             mark_verified(image, &tree).map_err(ImageError::io("mark", tree))?;
         } else {
             self.suspect_damage(version)?;
-            lock(&self.damaged).insert(version, (health, now));
+            self.damaged.lock().insert(version, (health, now));
         }
         Ok(health)
     }

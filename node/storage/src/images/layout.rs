@@ -18,13 +18,14 @@ use crate::{
     owner::{Owner, is_inside},
     room::Room,
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs::{self, File, Permissions},
     io,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 use tempfile::NamedTempFile;

@@ -58,8 +58,8 @@ pub use users::OtherUser;
 pub(crate) use address::own_addresses;
 pub(crate) use refusal::LookError;
 
+use async_trait::async_trait;
 use std::{fmt::Debug, path::PathBuf};
-use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, template::TemplateVersion};
 
 /// Keeps the images this node has, and gets those it has not.

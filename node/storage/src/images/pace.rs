@@ -1,8 +1,8 @@
 //! Limits the rate of copies between nodes, over all that share a [`Pace`].
 
-use std::{sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-use waifud_common::mutex::lock;
 use waifud_model::size::ByteSize;
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl Pace {
     pub(crate) async fn wait(&self, bytes: u64) {
         let Some(rate) = self.per_second else { return };
         let start = {
-            let mut next = lock(&self.next);
+            let mut next = self.next.lock();
             let start = Instant::now().max(*next);
             *next = start + Duration::from_secs_f64(bytes as f64 / rate.as_bytes() as f64);
             start

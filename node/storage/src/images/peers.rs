@@ -1,8 +1,8 @@
 //! Where other nodes' images come from: the edge to the peers' connections.
 
+use async_trait::async_trait;
 use std::{fmt::Debug, io};
 use tokio::io::{AsyncRead, AsyncWrite};
-use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 pub type PeerReader = Box<dyn AsyncRead + Send + Unpin>;

@@ -4,18 +4,18 @@
 
 use super::{tree::Tree, wire::Request};
 use bao_tree::io::DecodeError;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
     io,
     ops::Range,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
-use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// How long a part may take through another node.
@@ -36,7 +36,7 @@ pub(super) struct Relays {
 impl Relays {
     /// Notes a request, and returns the node that should answer it instead of this one.
     pub(super) fn refer(&self, request: Request, from: NodeId) -> Option<NodeId> {
-        let mut asked = lock(&self.asked);
+        let mut asked = self.asked.lock();
         let last = asked.iter().find(|(earlier, ..)| *earlier == request).copied();
         asked.push_front((request, from, Instant::now()));
         asked.truncate(REMEMBERED);
@@ -46,14 +46,14 @@ impl Relays {
     /// Offers the parts of an image that this node is fetching, until the result is dropped.
     pub(super) fn offer(&self, version: Blake3, tree: Tree) -> Arc<Arriving> {
         let image = Arc::new(Arriving { tree: Mutex::new(tree), parts: watch::Sender::default() });
-        let mut arriving = lock(&self.arriving);
+        let mut arriving = self.arriving.lock();
         arriving.retain(|_, image| image.strong_count() > 0);
         arriving.insert(version, Arc::downgrade(&image));
         image
     }
 
     pub(super) fn arriving(&self, version: Blake3) -> Option<Arc<Arriving>> {
-        lock(&self.arriving).get(&version)?.upgrade()
+        self.arriving.lock().get(&version)?.upgrade()
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Arriving {
 impl Arriving {
     /// Verifies and writes a part. This blocks.
     pub(super) fn store(&self, part: Range<u64>, encoded: &[u8]) -> Result<(), DecodeError> {
-        lock(&self.tree).decode(part.clone(), encoded)?;
+        self.tree.lock().decode(part.clone(), encoded)?;
         self.parts.send_modify(|parts| parts.extend([(part.start, part.end)]));
         Ok(())
     }
@@ -79,6 +79,6 @@ impl Arriving {
         if timeout(RELAY_WITHIN, arrival).await.is_err() {
             return Ok(None);
         }
-        waifud_tasks::spawn_blocking(move || lock(&self.tree).encode(part)).await?.map(Some).map_err(io::Error::other)
+        tokio::task::spawn_blocking(move || self.tree.lock().encode(part)).await?.map(Some).map_err(io::Error::other)
     }
 }

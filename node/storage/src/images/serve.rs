@@ -65,7 +65,7 @@ async fn answer(
     if start >= end || end > tree.len() || end - start > PART_MAX {
         return Ok((Answer::Refused, Vec::new()));
     }
-    match waifud_tasks::spawn_blocking(move || tree.encode(start..end)).await? {
+    match tokio::task::spawn_blocking(move || tree.encode(start..end)).await? {
         Ok(part) => Ok((Answer::Part(part.len() as u64), part)),
         Err(error) => {
             tracing::error!(%version, start, end, %error, "an image on this node's disk is damaged");
@@ -79,7 +79,7 @@ async fn answer(
 
 async fn of_download(layout: Layout, Request { version, start, end }: Request) -> io::Result<(Answer, Vec<u8>)> {
     let len = end.saturating_sub(start).min(PART_MAX);
-    let bytes = waifud_tasks::spawn_blocking(move || partial::read(&layout, version, start, len)).await??;
+    let bytes = tokio::task::spawn_blocking(move || partial::read(&layout, version, start, len)).await??;
     Ok(bytes.map_or((Answer::NotHere, Vec::new()), |bytes| (Answer::Unverified(bytes.len() as u64), bytes)))
 }
 
@@ -88,5 +88,5 @@ async fn open_tree(layout: Layout, version: Blake3) -> io::Result<Option<Tree>> 
         Some((path, _)) => Tree::open(version, &path, &layout.tree(version)).map(Some),
         None => Ok(None),
     };
-    waifud_tasks::spawn_blocking(open).await?
+    tokio::task::spawn_blocking(open).await?
 }

@@ -22,14 +22,16 @@ use super::{
     users::OtherUser,
 };
 use crate::owner::Owner;
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::Stream;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     os::unix::fs::MetadataExt as _,
     path::PathBuf,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
@@ -37,8 +39,6 @@ use tokio::{
     sync::watch,
     time::Instant,
 };
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{
     digest::Blake3,
     ids::NodeId,
@@ -212,7 +212,7 @@ impl Store {
 
     /// The lock of a version. Entries that nobody holds any more are swept out on the way.
     fn version_lock(&self, version: Blake3) -> Arc<tokio::sync::Mutex<()>> {
-        let mut fetching = lock(&self.fetching);
+        let mut fetching = self.fetching.lock();
         fetching.retain(|_, turn| turn.strong_count() > 0);
         if let Some(turn) = fetching.get(&version).and_then(Weak::upgrade) {
             return turn;

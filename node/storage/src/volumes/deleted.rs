@@ -20,7 +20,6 @@ use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
     files,
-    mutex::lock,
 };
 use waifud_model::{ids::VmId, side_files, time::Timestamp, vm::Vm};
 
@@ -99,7 +98,7 @@ impl Deleted {
     }
 
     pub fn find(&self, vm: VmId) -> Result<Option<Record>> {
-        if !lock(&self.1).has(vm) {
+        if !self.1.lock().has(vm) {
             return Ok(None);
         }
         let path = self.dir(vm).join(RECORD);
@@ -115,7 +114,7 @@ impl Deleted {
 
     /// Removes the record of a VM that has no deleted disks any more.
     pub(super) fn end(&self, vm: VmId) -> Result<()> {
-        if !lock(&self.1).has(vm) {
+        if !self.1.lock().has(vm) {
             return Ok(());
         }
         crash_point(vm)?;
@@ -138,7 +137,7 @@ impl Deleted {
     /// Adds to the run time. If that fails, disks are kept longer.
     pub fn add_run_time(&self, more: Duration) -> Result<()> {
         // Two nodes would halve each other's retention.
-        if *lock(&self.1) != Share::All {
+        if *self.1.lock() != Share::All {
             return Ok(());
         }
         let path = self.0.join(RUN_TIME);

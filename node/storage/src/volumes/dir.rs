@@ -29,24 +29,24 @@ use super::{
     work::{Result, Source, names_in, on_thread, unlink},
 };
 use crate::mounts;
+use async_trait::async_trait;
 use features::Features;
+use parking_lot::{Mutex, RwLock};
 use stamps::Stamp;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, RwLock},
+    sync::Arc,
 };
 use tempfile::NamedTempFile;
 use tree::{Layer, Tree};
 use vm_files::VmFiles;
 use waifud_common::{
     files::{self, UNFINISHED},
-    mutex::lock,
     shell::quote,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, TaskId, VmId},
     name::PoolName,
@@ -94,7 +94,7 @@ impl DirPool {
     }
 
     fn features(&self) -> Features {
-        *lock(&self.features)
+        *self.features.lock()
     }
 
     fn files(&self, vm: VmId) -> VmFiles {
@@ -107,9 +107,9 @@ impl DirPool {
             Area::Deleted => self.dir.join(DELETED).join(vm.to_string()),
             Area::Moved(id) => self.dir.join(MOVED).join(id.to_string()),
         };
-        let mut turns = lock(&self.turns);
+        let mut turns = self.turns.lock();
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        let is_foreign = matches!(&*lock(&self.share), Share::Only(own) if !own.contains(&vm));
+        let is_foreign = matches!(&*self.share.lock(), Share::Only(own) if !own.contains(&vm));
         VmFiles {
             dir,
             vm,
@@ -193,7 +193,7 @@ impl Pool for DirPool {
 
     async fn open(&self) -> Result<()> {
         on_thread(self, |Self { dir, features, share, .. }| {
-            if *lock(share) == Share::All {
+            if *share.lock() == Share::All {
                 names_in(dir)?
                     .iter()
                     .filter(|name| name.starts_with(UNFINISHED))
@@ -201,7 +201,7 @@ impl Pool for DirPool {
             }
             // A full pool must be usable, so that disks can be deleted.
             match Features::of(dir) {
-                Ok(found) => *lock(features) = found,
+                Ok(found) => *features.lock() = found,
                 Err(error) => {
                     tracing::warn!(?dir, %error, "could not test a pool for O_DIRECT and reflinks; it uses neither")
                 }
@@ -390,7 +390,7 @@ impl Pool for DirPool {
     async fn commit(&self, vm: VmId, top: &Path) -> Result<()> {
         let chain = self.chain(vm, top.to_owned(), None).await?;
         let stamp = on_thread(&chain[0], |top| Stamp::of(top).map_err(at("look at", top))).await?;
-        lock(&self.committed).insert(vm, (top.to_owned(), stamp));
+        self.committed.lock().insert(vm, (top.to_owned(), stamp));
         self.tool.commit(vm, &chain).await
     }
 

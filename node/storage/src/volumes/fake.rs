@@ -3,13 +3,12 @@
 
 use super::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes, names::Which};
 use crate::faults::Faults;
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::Mutex,
 };
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat, vm::Vm};
 
 /// The operations that can be made to fail.
@@ -59,41 +58,41 @@ impl FakeVolumes {
 
     /// The size of the root disk of its last life, if one is there.
     pub fn size(&self, vm: VmId) -> Option<ByteSize> {
-        let disks = lock(&self.disks);
+        let disks = self.disks.lock();
         let mut roots = disks.iter().filter(|((whose, which), _)| *whose == vm && matches!(which, Which::Root(_)));
         roots.next_back().map(|(_, (_, size))| *size)
     }
 
     pub fn has(&self, vm: VmId) -> bool {
-        lock(&self.disks).keys().any(|(whose, _)| *whose == vm)
+        self.disks.lock().keys().any(|(whose, _)| *whose == vm)
     }
 
     /// The disks of a VM are not here for now, as when their file system is not mounted. Gives them, for [`Self::put_back`].
     pub fn lose(&self, vm: VmId) -> LostDisks {
-        let mut disks = lock(&self.disks);
+        let mut disks = self.disks.lock();
         let lost = disks.extract_if(.., |(whose, _), _| *whose == vm).collect();
         LostDisks(lost)
     }
 
     /// The node has lost its records of disks, as when it is put back to an older copy of itself.
     pub fn forget_records(&self) {
-        lock(&self.records).clear();
+        self.records.lock().clear();
     }
 
     /// They are here again.
     pub fn put_back(&self, lost: LostDisks) {
-        lock(&self.disks).extend(lost.0);
+        self.disks.lock().extend(lost.0);
     }
 
     /// The size of the disk in that place, if one is there.
     pub fn size_at(&self, path: &Path) -> Option<ByteSize> {
-        let disks = lock(&self.disks);
+        let disks = self.disks.lock();
         disks.iter().find(|((vm, which), _)| volume(*vm, which).path == path).map(|(_, (_, size))| *size)
     }
 
     /// A guest's disk grew while the guest had it open.
     pub fn grow(&self, path: &Path, size: ByteSize) {
-        for ((vm, which), (_, have)) in lock(&self.disks).iter_mut() {
+        for ((vm, which), (_, have)) in self.disks.lock().iter_mut() {
             if volume(*vm, which).path == path {
                 *have = size.max(*have);
             }
@@ -102,8 +101,8 @@ impl FakeVolumes {
 
     fn ensure_one(&self, vm: VmId, which: Which, base: Option<&Path>, size: ByteSize) -> Result<Volume, VolumeError> {
         let made = volume(vm, &which);
-        let mut disks = lock(&self.disks);
-        let mut records = lock(&self.records);
+        let mut disks = self.disks.lock();
+        let mut records = self.records.lock();
         if let (Which::Root(new), false) = (&which, disks.contains_key(&(vm, which.clone()))) {
             for ((whose, old), is_kept) in records.iter_mut() {
                 let is_older = matches!(old, Which::Root(old) if old < new);
@@ -124,12 +123,12 @@ impl FakeVolumes {
     }
 
     fn is_kept(&self, vm: VmId, which: &Which) -> bool {
-        lock(&self.records).get(&(vm, which.clone())).is_some_and(|is_kept| *is_kept)
+        self.records.lock().get(&(vm, which.clone())).is_some_and(|is_kept| *is_kept)
     }
 
     fn find_one(&self, vm: VmId, which: Which) -> Option<Volume> {
         let found = volume(vm, &which);
-        lock(&self.disks).contains_key(&(vm, which)).then_some(found)
+        self.disks.lock().contains_key(&(vm, which)).then_some(found)
     }
 }
 
@@ -157,14 +156,14 @@ impl Volumes for FakeVolumes {
 
     async fn disks(&self, vm: VmId) -> Result<Disks, VolumeError> {
         self.meet(VolumeOp::Disks).await?;
-        let disks = lock(&self.disks);
+        let disks = self.disks.lock();
         let here = disks.keys().filter(|(whose, which)| *whose == vm && !self.is_kept(vm, which));
         Ok(here.map(|(_, which)| (which.clone(), volume(vm, which).path)).collect())
     }
 
     async fn missing(&self, vm: VmId) -> Result<Disks, VolumeError> {
         self.meet(VolumeOp::Missing).await?;
-        let (disks, records) = (lock(&self.disks), lock(&self.records));
+        let (disks, records) = (self.disks.lock(), self.records.lock());
         let missing = records.iter().filter(|(key, is_kept)| key.0 == vm && !**is_kept && !disks.contains_key(key));
         Ok(missing.map(|((_, which), _)| (which.clone(), volume(vm, which).path)).collect())
     }
@@ -173,9 +172,9 @@ impl Volumes for FakeVolumes {
         self.meet(VolumeOp::RemoveOldLives).await?;
         let old = |which: &Which| matches!(which, Which::Root(life) if *life < keep) && !self.is_kept(vm, which);
         let removed =
-            lock(&self.disks).extract_if(.., |(whose, which), _| *whose == vm && old(which)).collect::<Vec<_>>();
+            self.disks.lock().extract_if(.., |(whose, which), _| *whose == vm && old(which)).collect::<Vec<_>>();
         for (disk, _) in removed {
-            lock(&self.records).remove(&disk);
+            self.records.lock().remove(&disk);
         }
         Ok(())
     }
@@ -199,14 +198,14 @@ impl Volumes for FakeVolumes {
     async fn remove_data(&self, vm: VmId, disk: &DataVolume) -> Result<(), VolumeError> {
         self.meet(VolumeOp::RemoveData).await?;
         let key = (vm, Which::Data(disk.clone()));
-        lock(&self.disks).remove(&key);
-        lock(&self.records).remove(&key);
+        self.disks.lock().remove(&key);
+        self.records.lock().remove(&key);
         Ok(())
     }
 
     async fn keep_data(&self, vm: VmId, disk: &DataVolume) -> Result<(), VolumeError> {
         self.meet(VolumeOp::KeepData).await?;
-        lock(&self.records).insert((vm, Which::Data(disk.clone())), true);
+        self.records.lock().insert((vm, Which::Data(disk.clone())), true);
         Ok(())
     }
 
@@ -217,9 +216,9 @@ impl Volumes for FakeVolumes {
 
     async fn set_aside(&self, vm: VmId, _: Option<&Vm>) -> Result<(), VolumeError> {
         self.meet(VolumeOp::SetAside).await?;
-        let (mut disks, mut records) = (lock(&self.disks), lock(&self.records));
+        let (mut disks, mut records) = (self.disks.lock(), self.records.lock());
         let gone = disks.extract_if(.., |(whose, _), _| *whose == vm);
-        lock(&self.deleted).extend(gone.map(|(disk, made)| {
+        self.deleted.lock().extend(gone.map(|(disk, made)| {
             let is_kept = records.get(&disk).copied().unwrap_or(false);
             (disk, (made, is_kept))
         }));
@@ -229,24 +228,24 @@ impl Volumes for FakeVolumes {
 
     async fn take_back(&self, vm: VmId) -> Result<(), VolumeError> {
         self.meet(VolumeOp::TakeBack).await?;
-        let back: Vec<_> = lock(&self.deleted).extract_if(.., |(whose, _), _| *whose == vm).collect();
+        let back: Vec<_> = self.deleted.lock().extract_if(.., |(whose, _), _| *whose == vm).collect();
         for (disk, (made, is_kept)) in back {
-            lock(&self.records).insert(disk.clone(), is_kept);
-            lock(&self.disks).insert(disk, made);
+            self.records.lock().insert(disk.clone(), is_kept);
+            self.disks.lock().insert(disk, made);
         }
         Ok(())
     }
 
     async fn remove(&self, vm: VmId) -> Result<(), VolumeError> {
         self.meet(VolumeOp::Remove).await?;
-        lock(&self.disks).retain(|(whose, _), _| *whose != vm);
-        lock(&self.records).retain(|(whose, _), _| *whose != vm);
+        self.disks.lock().retain(|(whose, _), _| *whose != vm);
+        self.records.lock().retain(|(whose, _), _| *whose != vm);
         Ok(())
     }
 
     async fn list(&self) -> Result<Vec<VmId>, VolumeError> {
         self.meet(VolumeOp::List).await?;
-        let disks = lock(&self.disks);
+        let disks = self.disks.lock();
         let mut all: Vec<_> = disks.keys().filter(|(vm, which)| !self.is_kept(*vm, which)).map(|(vm, _)| *vm).collect();
         all.dedup();
         Ok(all)

@@ -13,10 +13,12 @@ use crate::{
     images::qcow2::{Header, MAGIC},
     room::Room,
 };
+use async_trait::async_trait;
 use nix::{
     fcntl::{FcntlArg, fcntl},
     libc,
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -27,11 +29,9 @@ use std::{
         fs::{DirEntryExt as _, FileExt as _, MetadataExt as _},
     },
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat};
 
 pub const SECTOR: usize = 512;
@@ -124,17 +124,17 @@ impl FakeFiles {
 
     /// Fills the file system of a pool, but for so many bytes. Only disks notice that.
     pub fn fill(&self, dir: &Path, free: u64) -> io::Result<()> {
-        lock(&self.limits).insert(dir.to_owned(), used(dir)? + free);
+        self.limits.lock().insert(dir.to_owned(), used(dir)? + free);
         Ok(())
     }
 
     /// Undoes that everywhere.
     pub fn make_room(&self) {
-        lock(&self.limits).clear();
+        self.limits.lock().clear();
     }
 
     fn free(&self, dir: &Path) -> io::Result<u64> {
-        let limit = lock(&self.limits).get(dir).copied();
+        let limit = self.limits.lock().get(dir).copied();
         limit.map_or(Ok(SPACE.as_bytes()), |limit| Ok(limit.saturating_sub(used(dir)?)))
     }
 
@@ -143,7 +143,7 @@ impl FakeFiles {
         let entries = fs::read_dir(beside.parent().unwrap_or(beside))?;
         let names: BTreeMap<_, _> =
             entries.map(|entry| entry.map(|one| (one.ino(), one.path()))).collect::<io::Result<_>>()?;
-        Ok(lock(&self.received).iter().filter_map(|file| names.get(&file.metadata().ok()?.ino()).cloned()).collect())
+        Ok(self.received.lock().iter().filter_map(|file| names.get(&file.metadata().ok()?.ino()).cloned()).collect())
     }
 
     /// Opens a file and those below it.
@@ -372,7 +372,7 @@ impl Tool for FakeFiles {
 
     async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>> {
         if writable && self.flaw == Some(Flaw::KeepsBase) {
-            lock(&self.received).push(File::open(&source.chain[0]).map_err(at("open", &source.chain[0]))?);
+            self.received.lock().push(File::open(&source.chain[0]).map_err(at("open", &source.chain[0]))?);
         }
         Ok(Box::new(self.open_chain(&source.chain[0], writable).map_err(at("open", &source.chain[0]))?))
     }
@@ -380,7 +380,7 @@ impl Tool for FakeFiles {
     async fn written(&self, file: &Path) -> Result<Vec<Range<u64>>> {
         let layer = open(file, false).and_then(|file| Layer::read(&file)).map_err(at("open", file))?;
         if self.flaw == Some(Flaw::ForgetsRanges) {
-            let mut seen = lock(&self.seen);
+            let mut seen = self.seen.lock();
             if seen.iter().any(|known| known == file) {
                 return Ok(Vec::new());
             }

@@ -74,6 +74,7 @@ pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 pub use sync::SLICES;
 
+use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     fmt::Debug,
@@ -81,7 +82,6 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     hardware::DataDisk,
     ids::{Generation, SnapshotId, VmId},

@@ -10,6 +10,7 @@ use super::{
     work::{Result, Source, format_name, on_thread, utf8},
 };
 use crate::images::qemu_img::{Files, drain, serve_nbd};
+use async_trait::async_trait;
 use std::{
     io::{self, Read as _, Write as _},
     ops::Range,
@@ -21,7 +22,6 @@ use std::{
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt as _, process::Child};
-use waifud_macros::async_trait;
 
 const OPTION_MAGIC: &[u8] = b"IHAVEOPT";
 /// Fixed newstyle, without the padding of zeros.
@@ -107,7 +107,7 @@ impl NbdDisk {
     async fn serve(top: &PathBuf, arguments: &[&str], files: Option<Files<'_>>, is_layer: bool) -> Result<Self> {
         let (listener, stream) = connected().map_err(at("open", top))?;
         let mut server = serve_nbd(arguments, files, listener.into()).await.map_err(at("run qemu-nbd for", top))?;
-        let output = waifud_tasks::spawn(drain(server.stderr.take()));
+        let output = tokio::spawn(drain(server.stderr.take()));
         let opened = on_thread(top, move |top| Self::negotiate(stream, is_layer).map_err(at("open", top))).await;
         if let Ok(disk) = opened {
             if let Some(mut input) = server.stdin.take() {

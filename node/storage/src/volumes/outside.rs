@@ -17,6 +17,7 @@ use super::{
     work::{Result, Source, crash_point, format_name, names_in, on_thread, unlink},
 };
 use crate::images::qemu_img::{Files, QemuImg};
+use async_trait::async_trait;
 use serde::Deserialize;
 use std::{
     fs::{self, File, Metadata},
@@ -25,7 +26,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_common::{files, side_file::write_json};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     import::UserDisk,

@@ -9,6 +9,7 @@ use super::{
     work::{Result, Source},
 };
 use crate::room::Room;
+use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -16,7 +17,6 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, TaskId, VmId},
     name::PoolName,

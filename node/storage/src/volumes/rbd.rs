@@ -24,20 +24,20 @@ use super::{
     pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     work::{Result, Source, names_in, on_thread, unique},
 };
+use async_trait::async_trait;
 use client::{Client, Programs, if_exists};
 use futures::future::try_join_all;
 use images::{Memory, OURS, part_name};
 use names::{Image, LIVE, Shelf, content_of};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     slice,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, SnapshotId, VmId},
     name::PoolName,
@@ -113,7 +113,7 @@ impl RbdPool {
 
     /// When Ceph last answered.
     pub(super) fn heard(&self) -> Option<Instant> {
-        lock(&self.memory).heard
+        self.memory.lock().heard
     }
 
     /// Reads the names again, because another node has changed some.
@@ -123,7 +123,7 @@ impl RbdPool {
 
     /// The images of VMs and the nodes that they are named for, by the last list.
     pub(super) fn holders(&self) -> Vec<(String, NodeId)> {
-        lock(&self.memory).images.values().flatten().map(|image| (self.spec(image), image.node)).collect()
+        self.memory.lock().images.values().flatten().map(|image| (self.spec(image), image.node)).collect()
     }
 
     /// Reads how much space the images of a VM take, which [`Pool::inventory`] never does.
@@ -161,7 +161,7 @@ impl Pool for RbdPool {
     }
 
     async fn examine(&self) -> Result<Option<Examined>> {
-        let known = lock(&self.examined).take().filter(|(at, found)| at.elapsed() < ROOM_EVERY && !found.is_stuck);
+        let known = self.examined.lock().take().filter(|(at, found)| at.elapsed() < ROOM_EVERY && !found.is_stuck);
         self.list().await?;
         let (at, found) = match known {
             Some(known) => known,
@@ -178,7 +178,7 @@ impl Pool for RbdPool {
                 (Instant::now(), Examined { id: id.to_owned(), mark: mark.trim().to_owned(), ..self.health().await? })
             }
         };
-        *lock(&self.examined) = Some((at, found.clone()));
+        *self.examined.lock() = Some((at, found.clone()));
         Ok(Some(found))
     }
 
@@ -201,7 +201,7 @@ impl Pool for RbdPool {
 
     async fn set_mark(&self, mark: &str) -> Result<()> {
         self.client.run(&["rados", "put", &self.mark(), "-"], mark.as_bytes()).await?;
-        lock(&self.examined).iter_mut().for_each(|(_, found)| mark.clone_into(&mut found.mark));
+        self.examined.lock().iter_mut().for_each(|(_, found)| mark.clone_into(&mut found.mark));
         Ok(())
     }
 
@@ -213,7 +213,7 @@ impl Pool for RbdPool {
 
     async fn inventory(&self, area: Area) -> Result<Vec<Item>> {
         let (images, mut items) = (self.own(Shelf::Of(area), None).await?, BTreeMap::new());
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         for image in images {
             let Some((vm, _)) = image.origin() else { continue };
             let (which, path) = (image.disk(), format!("rbd:{}", self.spec(&image)).into());
@@ -418,7 +418,7 @@ impl Pool for RbdPool {
             }
         }
         let mut images = [self.own(LIVE, None).await?, self.own(Shelf::Of(Area::Deleted), None).await?].concat();
-        images.sort_by_cached_key(|image| lock(&self.memory).used.get(&image.content).map(|(at, _)| *at));
+        images.sort_by_cached_key(|image| self.memory.lock().used.get(&image.content).map(|(at, _)| *at));
         for image in images.iter().take(MEASURED) {
             self.measure_one(image).await?;
         }

@@ -1,9 +1,7 @@
 //! Which VMs' files in a directory are this node's. Versions before 0.4 let several nodes use one directory.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc};
 use waifud_model::ids::VmId;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

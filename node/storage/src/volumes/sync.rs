@@ -12,12 +12,12 @@ use super::{
     wire::differences,
     work::Result,
 };
+use async_trait::async_trait;
 use rustix::{
     fs::{SeekFrom, seek},
     io::Errno,
 };
 use std::{collections::BTreeSet, fs::File, io, ops::Range, os::unix::fs::FileExt as _, path::Path};
-use waifud_macros::async_trait;
 use waifud_model::digest::Blake3;
 
 /// No piece crosses a multiple of this.
@@ -41,7 +41,7 @@ impl Blocking<'_> {
         work: impl FnOnce(&mut dyn OpenDisk) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let mut disk = self.0.take().ok_or_else(|| at(doing, self.1)(io::ErrorKind::NotConnected.into()))?;
-        let done = waifud_tasks::spawn_blocking(move || (work(&mut *disk), disk)).await;
+        let done = tokio::task::spawn_blocking(move || (work(&mut *disk), disk)).await;
         let (result, disk) = done.map_err(|error| at(doing, self.1)(error.into()))?;
         self.0 = Some(disk);
         result.map_err(at(doing, self.1))

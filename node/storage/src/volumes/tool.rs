@@ -8,13 +8,13 @@ use super::{
     work::{Result, Source, crash_point, format_name, format_of, on_thread, qemu_img, utf8},
 };
 use crate::room::Room;
+use async_trait::async_trait;
 use std::{
     fmt::Debug,
     io,
     ops::Range,
     path::{Path, PathBuf},
 };
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, template::ImageFormat};
 
 /// Works on qcow2 files that no guest writes to. A `chain` is a file, and then those below it.

@@ -67,7 +67,7 @@ pub(super) async fn on_thread<S: Clone + Send + 'static, T: Send + 'static>(
     work: impl FnOnce(&S) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let subject = subject.clone();
-    let done = waifud_tasks::spawn_blocking(move || work(&subject)).await;
+    let done = tokio::task::spawn_blocking(move || work(&subject)).await;
     done.map_err(|error| at("work on", Path::new("volumes"))(error.into()))?
 }
 

@@ -15,11 +15,11 @@ use super::{
     work::{Result, Source, names_in, on_thread, unique},
 };
 use crate::room::Room;
+use async_trait::async_trait;
 use datasets::{DELETED, IMAGES, MOVED, Start, TRASH, VMS, change};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::sync::{Mutex, OnceCell};
 use tool::{SNAPSHOT, device, unexpected, wait_for_device, zfs};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{ClusterId, SnapshotId, TaskId, VmId},
     name::PoolName,

@@ -11,17 +11,18 @@ mod rules;
 pub use report::NotesProbe;
 
 use judge::Comparison;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     fs, io,
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_consensus::{
     Handle,
     state::{EventQuery, ReadError, View},
@@ -180,7 +181,7 @@ impl Notes {
     pub async fn store(&self, note: Note) {
         let vm = note.vm.id;
         let note = Arc::new(note);
-        lock(&self.all).insert(vm, Arc::clone(&note));
+        self.all.lock().insert(vm, Arc::clone(&note));
         let path = self.path(vm);
         let is_deleting = note.vm.phase == Phase::Deleting;
         let write = move || match serde_json::to_vec(&*note)
@@ -191,7 +192,7 @@ impl Notes {
             Err(error) => files::remove(&path).and(Err(error)),
             written => written,
         };
-        if let Err(error) = waifud_tasks::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
+        if let Err(error) = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%vm, %error, "could not note a VM's record");
         }
         if is_deleting {
@@ -200,7 +201,7 @@ impl Notes {
     }
 
     fn of(&self, vm: VmId) -> Option<Arc<Note>> {
-        lock(&self.all).get(&vm).cloned()
+        self.all.lock().get(&vm).cloned()
     }
 
     fn path(&self, vm: VmId) -> PathBuf {

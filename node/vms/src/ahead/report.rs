@@ -2,13 +2,13 @@
 
 use super::{Comparison, Note, Notes};
 use crate::jobs::Jobs;
+use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fs, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_consensus::state::{ReadError, View};
 use waifud_control::ports::Probe;
-use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     storage::{Ahead, Lead, StorageCommand},
@@ -80,7 +80,7 @@ impl Notes {
     /// The note of a deleted VM stays as long as its disks, and that of a VM on another node as long as its record,
     /// because an older state may bring the VM back. Returns whether a VM is still being deleted.
     async fn sweep(&self, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
-        let mut all: BTreeSet<_> = lock(&self.all).keys().copied().collect();
+        let mut all: BTreeSet<_> = self.all.lock().keys().copied().collect();
         let me = self.me;
         let known = self.consensus.read(move |view| view.vms_on(me)).await?;
         for vm in &known {
@@ -91,11 +91,11 @@ impl Notes {
             if !is_elsewhere && jobs.pools.places(vm).await?.is_empty() {
                 let deleted = jobs.pools.deleted();
                 let path = self.path(vm);
-                if waifud_tasks::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
-                    lock(&self.all).remove(&vm);
+                if tokio::task::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
+                    self.all.lock().remove(&vm);
                     let rules = self.rules_dir(Some(vm));
                     let remove = move || files::if_exists(fs::remove_dir_all(rules)).and_then(|_| files::remove(&path));
-                    waifud_tasks::spawn_blocking(remove).await??;
+                    tokio::task::spawn_blocking(remove).await??;
                 }
             }
         }
@@ -114,7 +114,7 @@ impl Notes {
 
     /// Where this node is ahead, with the records.
     fn find(&self, view: &View<'_>) -> Result<Vec<(Ahead, Option<Vm>)>, ReadError> {
-        let all: Vec<Arc<Note>> = lock(&self.all).values().cloned().collect();
+        let all: Vec<Arc<Note>> = self.all.lock().values().cloned().collect();
         let mut found = Vec::new();
         for note in all {
             let record = view.vm(note.vm.id)?;

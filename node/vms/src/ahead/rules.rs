@@ -14,7 +14,7 @@ impl Notes {
     pub async fn rule(&self, series: &Series) -> Option<Retention> {
         let path = self.rule_path(series);
         let read = move || side_files::RULE.read_json(&path);
-        let noted = waifud_tasks::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into()));
+        let noted = tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into()));
         noted
             .inspect_err(|error| tracing::error!(?series, %error, "could not read the note of a retention rule"))
             .ok()?
@@ -26,7 +26,7 @@ impl Notes {
         let path = self.rule_path(&rule.series);
         let noted = rule.clone();
         let write = move || files::private_dir(&dir).and_then(|()| files::replace(&path, &serde_json::to_vec(&noted)?));
-        if let Err(error) = waifud_tasks::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
+        if let Err(error) = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(series = ?rule.series, %error, "could not note a retention rule");
         }
     }

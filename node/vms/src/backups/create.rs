@@ -14,7 +14,6 @@ use waifud_backup::{BackupError, CORRECTED, NewBackup, NewFile, ReadAt, Stored};
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
-    mutex::lock,
 };
 use waifud_model::{
     backup::{self, BackedUp, Backup, BackupCommand, Damage, FailedBackup, Target},
@@ -62,7 +61,7 @@ impl Backups {
         let backup = catalog::record(&stored, &target.name, false).ok_or(Error::Manifest(None))?;
         tracing::info!(name = stored.host, target = %target.name, id = stored.id, added = stored.added, "made a backup");
         task.log(format!("made backup {}", backup::short_id(backup.id)));
-        lock(&self.unrecorded).push(backup.clone());
+        self.unrecorded.lock().push(backup.clone());
         let is_recorded = self.record_all().await;
         Ok((backup, is_recorded))
     }
@@ -192,7 +191,7 @@ impl Backups {
     /// Proposes the records that the cluster lacks. Returns whether it has all now.
     pub(super) async fn record_all(&self) -> bool {
         let _alone = self.recording.lock().await;
-        let waiting = lock(&self.unrecorded).clone();
+        let waiting = self.unrecorded.lock().clone();
         for backup in waiting {
             match self.propose(BackupCommand::Record(Box::new(backup.clone()))).await {
                 Ok(()) => {}
@@ -204,7 +203,7 @@ impl Backups {
                     return false;
                 }
             }
-            lock(&self.unrecorded).retain(|other| other.id != backup.id);
+            self.unrecorded.lock().retain(|other| other.id != backup.id);
         }
         true
     }

@@ -44,7 +44,7 @@ impl Backups {
         let open = self.opener(backup, &query).await?;
         let (found, size) = oneshot::channel();
         let (sender, mut pieces) = mpsc::channel(WAITING);
-        let copy = waifud_tasks::spawn(blocking(move || {
+        let copy = tokio::spawn(blocking(move || {
             let files = open()?;
             let path = query.path.as_deref().unwrap_or("/");
             found.send(files.size(query.partition, path)?).map_err(|_| BackupError::Cancelled)?;

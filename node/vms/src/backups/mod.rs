@@ -53,14 +53,11 @@ use crate::{
     jobs::{JobError, Jobs},
     reconcile::{DomainDefaults, ProposeFailure},
 };
-use std::{
-    io,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{io, path::PathBuf, sync::Arc};
 use tokio::sync::watch;
 use waifud_backup::{AnyRepository, BackupError, Repositories};
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_consensus::{Handle, ReadError, recover::epoch};
 use waifud_control::ports::{BackupsError, Observer};
 use waifud_hypervisor::HypervisorError;
@@ -191,7 +188,7 @@ impl Backups {
 
     /// The backups of a guest, or of the cluster's state.
     async fn known(&self, guest: Option<VmId>) -> Result<Vec<Backup>> {
-        let mut all: Vec<_> = lock(&self.unrecorded).iter().filter(|backup| backup.guest() == guest).cloned().collect();
+        let mut all: Vec<_> = self.unrecorded.lock().iter().filter(|backup| backup.guest() == guest).cloned().collect();
         let recorded = self.node.consensus.read(move |view| view.backups_of(guest)).await?;
         all.retain(|backup| recorded.iter().all(|other| other.id != backup.id));
         all.extend(recorded);
@@ -211,7 +208,7 @@ impl Backups {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::result::Result<T, BackupError> + Send + 'static,
 ) -> Result<T> {
-    Ok(waifud_tasks::spawn_blocking(work).await.map_err(|error| BackupError::Other(error.to_string()))??)
+    Ok(tokio::task::spawn_blocking(work).await.map_err(|error| BackupError::Other(error.to_string()))??)
 }
 
 impl From<Error> for BackupsError {

@@ -1,8 +1,8 @@
 //! Notices schedules whose backups take longer than their interval. The wait for other backups to the same target counts.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::VmId,
     name::{TargetName, VmName},
@@ -27,11 +27,11 @@ struct Runs {
 impl Pace {
     pub(super) fn begin(&self, vm: &Vm, target: &TargetName, every: Interval, now: Timestamp) {
         let new = Runs { name: vm.name.clone(), every, began: None, took: Duration::ZERO };
-        lock(&self.0).entry((vm.id, target.clone())).or_insert(new).began = Some(now);
+        self.0.lock().entry((vm.id, target.clone())).or_insert(new).began = Some(now);
     }
 
     pub(super) fn end(&self, vm: VmId, target: &TargetName, is_complete: bool, now: Timestamp) {
-        if let Some(runs) = lock(&self.0).get_mut(&(vm, target.clone()))
+        if let Some(runs) = self.0.lock().get_mut(&(vm, target.clone()))
             && let Some(began) = runs.began.take()
             && is_complete
         {
@@ -41,11 +41,11 @@ impl Pace {
 
     /// Follows the changes of VMs and schedules. `find` gives none for one that has ended.
     pub(super) fn update(&self, find: impl Fn(VmId, &TargetName) -> Option<(VmName, Interval)>) {
-        lock(&self.0).retain(|(vm, target), runs| find(*vm, target).map(|now| (runs.name, runs.every) = now).is_some());
+        self.0.lock().retain(|(vm, target), runs| find(*vm, target).map(|now| (runs.name, runs.every) = now).is_some());
     }
 
     pub fn finding(&self, now: Timestamp) -> Option<Finding> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let time = |runs: &Runs| runs.began.map(|began| now.since(began)).unwrap_or_default().max(runs.took);
         let late: Vec<_> = all.iter().filter(|(_, runs)| time(runs) > runs.every.length()).collect();
         let ((_, target), runs @ Runs { name, every, .. }) = late.iter().max_by_key(|(_, runs)| time(runs))?;

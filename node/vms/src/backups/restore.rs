@@ -11,7 +11,7 @@ use super::{
 use crate::jobs::Pair;
 use std::{fs, path::Path, time::Duration};
 use waifud_backup::BackupError;
-use waifud_common::{causes::chain, files, mutex::lock};
+use waifud_common::{causes::chain, files};
 use waifud_model::{
     backup::{Backup, BackupCommand, Damage, Target, Verdict},
     command::Actor,
@@ -195,7 +195,7 @@ impl Backups {
             true => files::private_dir(&dir).and_then(|()| files::replace(&note, b"")),
             false => files::remove(&note).and_then(|removed| if removed { files::sync(&dir) } else { Ok(()) }),
         };
-        let changed = waifud_tasks::spawn_blocking(change).await.map_err(std::io::Error::from).flatten();
+        let changed = tokio::task::spawn_blocking(change).await.map_err(std::io::Error::from).flatten();
         changed.map_err(|error| Error::File(path, error))
     }
 
@@ -220,18 +220,18 @@ impl Backups {
         };
         if let Err(error) = removed.await {
             tracing::warn!(%vm, error = chain(&error), "could not remove the disks of an unfinished restore yet");
-            lock(&self.leftovers).push(vm);
+            self.leftovers.lock().push(vm);
             self.due.send_replace(());
         }
     }
 
     /// Removes what interrupted restores and tests have left.
     pub(super) async fn discard_leftovers(&self) -> Result<()> {
-        let leftovers = lock(&self.leftovers).clone();
+        let leftovers = self.leftovers.lock().clone();
         for vm in leftovers {
             // The data directory may have been put back to an earlier day, when this restore was still running.
             let is_recorded = self.node.consensus.read(move |view| view.vm(vm)).await?.is_some();
-            lock(&self.leftovers).retain(|other| *other != vm);
+            self.leftovers.lock().retain(|other| *other != vm);
             if is_recorded { self.note(vm, false).await? } else { self.discard(vm).await }
         }
         Ok(())

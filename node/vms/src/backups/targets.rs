@@ -1,15 +1,16 @@
 //! Opens the repositories of targets, and remembers whether this node can reach them.
 
 use super::{Backups, Repository, Result, blocking};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::{sync::Mutex as Turn, time::timeout};
 use waifud_backup::{BackupError, Repositories};
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_control::ports::WantedRepository;
 use waifud_model::{
     backup::{Access, Target},
@@ -41,12 +42,12 @@ pub(super) struct Known {
 
 impl Targets {
     pub(super) fn of(&self, name: &TargetName) -> Arc<Known> {
-        Arc::clone(lock(&self.0).entry(name.clone()).or_default())
+        Arc::clone(self.0.lock().entry(name.clone()).or_default())
     }
 
     /// Forgets the keys of removed targets.
     pub(super) fn retain(&self, targets: &[Target]) {
-        lock(&self.0).retain(|name, _| targets.iter().any(|target| target.name == *name));
+        self.0.lock().retain(|name, _| targets.iter().any(|target| target.name == *name));
     }
 }
 
@@ -87,7 +88,7 @@ impl Backups {
             None => all.open(&wanted, Some(&id)),
         })
         .await;
-        *lock(&known.reached) = Some(reached.as_ref().map(drop).map_err(|error| chain(error)));
+        *known.reached.lock() = Some(reached.as_ref().map(drop).map_err(|error| chain(error)));
         let repository = reached?;
         *open = Some((target.access.clone(), repository.clone()));
         Ok(repository)
@@ -101,9 +102,9 @@ impl Backups {
         let has_ended = if known.open.try_lock().is_err() {
             timeout(within, known.open.lock()).await.is_ok()
         } else {
-            timeout(within, waifud_tasks::spawn(Arc::clone(self).probe(target.clone()))).await.is_ok()
+            timeout(within, tokio::spawn(Arc::clone(self).probe(target.clone()))).await.is_ok()
         };
-        lock(&known.reached).clone().filter(|reached| has_ended || reached.is_err())
+        known.reached.lock().clone().filter(|reached| has_ended || reached.is_err())
     }
 
     /// The free space and the size of a directory. A dead NFS server holds up only one thread.
@@ -111,7 +112,7 @@ impl Backups {
         let location = Some(target.access.location.clone()).filter(|location| location.starts_with('/'))?;
         let turn = Arc::clone(&self.targets.of(&target.name).measuring).lock_owned().await;
         let measure = move || (nix::sys::statvfs::statvfs(location.as_str()), turn);
-        let found = waifud_tasks::spawn_blocking(measure).await.ok()?.0.ok()?;
+        let found = tokio::task::spawn_blocking(measure).await.ok()?.0.ok()?;
         let bytes = |blocks: u64| ByteSize::bytes(blocks.saturating_mul(found.fragment_size()));
         Some((bytes(found.blocks_available()), bytes(found.blocks())))
     }

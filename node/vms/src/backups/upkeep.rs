@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock, zones},
-    mutex::lock,
 };
 use waifud_consensus::Role;
 use waifud_model::{
@@ -110,7 +109,7 @@ impl Backups {
     /// `last` has the time of the next check of all VMs, and the settings at the previous one.
     async fn start_due(self: &Arc<Self>, last: &mut Option<(Instant, Settings)>) -> Result<Next> {
         let now = Instant::now();
-        lock(&self.all_attempts).retain(|_, attempts| {
+        self.all_attempts.lock().retain(|_, attempts| {
             if attempts.rests_until.take_if(|until| *until <= now).is_some() {
                 *last = None;
             }
@@ -122,7 +121,7 @@ impl Backups {
             _ => {
                 let (found, pause) = self.round(&settings).await?;
                 found.into_iter().for_each(|due| self.start(due));
-                if settings.targets.is_empty() && lock(&self.leftovers).is_empty() && lock(&self.unrecorded).is_empty()
+                if settings.targets.is_empty() && self.leftovers.lock().is_empty() && self.unrecorded.lock().is_empty()
                 {
                     *last = Some((now + pause, settings));
                     return Ok(Next::WhenWoken);
@@ -133,7 +132,7 @@ impl Backups {
         let next_hour = Duration::from_millis(((settings.hour + 1) * HOUR_MS).saturating_sub(SystemClock.now().0));
         *last = Some((check_at, settings));
         let next =
-            lock(&self.all_attempts).values().filter_map(|attempts| attempts.rests_until).fold(check_at, Instant::min);
+            self.all_attempts.lock().values().filter_map(|attempts| attempts.rests_until).fold(check_at, Instant::min);
         Ok(Next::After(next_hour.min(next - Instant::now())))
     }
 
@@ -147,7 +146,7 @@ impl Backups {
     /// Starts an activity, unless it runs, rests or is done.
     fn start(self: &Arc<Self>, due: Due) {
         let key = (due.target.name.clone(), due.activity);
-        let mut all_attempts = lock(&self.all_attempts);
+        let mut all_attempts = self.all_attempts.lock();
         let attempts = all_attempts.entry(key.clone()).or_default();
         if attempts.is_running || attempts.is_done || attempts.rests_until.is_some() {
             return;
@@ -155,10 +154,10 @@ impl Backups {
         attempts.is_running = true;
         let attempts = *attempts;
         let this = Arc::clone(self);
-        let attempt = waifud_tasks::spawn(Arc::clone(self).attempt(due, attempts));
-        waifud_tasks::spawn(async move {
+        let attempt = tokio::spawn(Arc::clone(self).attempt(due, attempts));
+        tokio::spawn(async move {
             let attempts = attempt.await.unwrap_or_else(|_| failed(attempts, LAST_RETRY));
-            lock(&this.all_attempts).insert(key, attempts);
+            this.all_attempts.lock().insert(key, attempts);
             this.due.send_replace(());
         });
     }

@@ -24,18 +24,14 @@ mod screen;
 mod viewer;
 
 use hub::{Hub, HubContext, Join, refused};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{MissedTickBehavior, interval},
 };
 use tokio_util::sync::CancellationToken;
 use waifud_api::console::LogsQuery;
-use waifud_common::mutex::lock;
 use waifud_control::ports::{Attached, ConsoleError, Line, Log, Viewer};
 use waifud_hypervisor::{Hypervisor, serial::SerialLogs, switch_off_hanging};
 use waifud_model::{ids::VmId, name::NodeName};
@@ -60,8 +56,8 @@ pub struct Consoles {
 impl Consoles {
     /// Starts the background tasks, which run until `stop` is cancelled. HubContext a tokio runtime.
     pub fn start(node: NodeName, hypervisor: Arc<dyn Hypervisor>, logs: SerialLogs, stop: CancellationToken) -> Self {
-        waifud_tasks::spawn(keep_bounded(logs.clone(), stop.clone()));
-        waifud_tasks::spawn(switch_off_hanging(Arc::clone(&hypervisor), logs.clone(), stop.clone()));
+        tokio::spawn(keep_bounded(logs.clone(), stop.clone()));
+        tokio::spawn(switch_off_hanging(Arc::clone(&hypervisor), logs.clone(), stop.clone()));
         Self { node, hypervisor, logs, stop, hubs: Arc::default() }
     }
 
@@ -89,7 +85,7 @@ impl Consoles {
     }
 
     fn hub(&self, vm: VmId) -> mpsc::Sender<Join> {
-        let mut hubs = lock(&self.hubs);
+        let mut hubs = self.hubs.lock();
         if let Some(hub) = hubs.get(&vm).filter(|hub| !hub.is_closed()) {
             return hub.clone();
         }
@@ -102,9 +98,9 @@ impl Consoles {
             stop: self.stop.clone(),
         };
         let all = Arc::clone(&self.hubs);
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             Hub::new(ctx, joins).run().await;
-            lock(&all).retain(|_, hub| !hub.is_closed());
+            all.lock().retain(|_, hub| !hub.is_closed());
         });
         hubs.insert(vm, sender.clone());
         sender
@@ -116,7 +112,7 @@ async fn keep_bounded(logs: SerialLogs, stop: CancellationToken) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
         let logs = logs.clone();
-        if let Err(error) = waifud_tasks::spawn_blocking(move || logs.trim()).await {
+        if let Err(error) = tokio::task::spawn_blocking(move || logs.trim()).await {
             tracing::error!(%error, "limiting the size of the console logs failed");
         }
     }

@@ -30,7 +30,7 @@ pub(super) struct Open {
 /// Opens the port. `seen` is the offset in the log up to which the output is already known.
 pub(super) async fn open(hypervisor: Arc<dyn Hypervisor>, logs: SerialLogs, vm: VmId, seen: Option<u64>) -> Opened {
     let Some(line) = hypervisor.console(vm).await? else { return Ok(None) };
-    let read = waifud_tasks::spawn_blocking(move || catch_up(&logs, vm, seen)).await;
+    let read = tokio::task::spawn_blocking(move || catch_up(&logs, vm, seen)).await;
     let (before, at) = read.unwrap_or_else(|error| Err(io::Error::other(error))).unwrap_or_else(|error| {
         // The console still works, but its screen is empty until the guest writes something.
         tracing::warn!(%vm, %error, "could not read a console log");

@@ -3,7 +3,6 @@
 use crate::jobs::{Jobs, Result, queue::Work};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
     vm::{Phase, Vm},
@@ -25,7 +24,7 @@ pub(crate) struct Seen {
 
 impl Jobs {
     pub fn danger(&self, vm: VmId) -> Option<(String, String)> {
-        lock(&self.on_ceph).get(&vm)?.dangers.lasting.clone()
+        self.on_ceph.lock().get(&vm)?.dangers.lasting.clone()
     }
 
     /// Never returns.
@@ -36,7 +35,7 @@ impl Jobs {
                 if vm.phase == Phase::Live && vm.spec.disks().any(|(pool, _)| self.pools.is_shared(pool)) {
                     result = result.and(self.look_for_danger(&vm).await);
                     sleep(BETWEEN_VMS).await;
-                } else if let Some(known) = lock(&self.on_ceph).get_mut(&vm.id) {
+                } else if let Some(known) = self.on_ceph.lock().get_mut(&vm.id) {
                     known.dangers = Seen::default();
                 }
             }
@@ -63,7 +62,7 @@ impl Jobs {
         {
             return Ok(());
         }
-        let mut on_ceph = lock(&self.on_ceph);
+        let mut on_ceph = self.on_ceph.lock();
         let Seen { last, lasting } = &mut on_ceph.entry(vm.id).or_default().dangers;
         let before = std::mem::replace(last, found.clone());
         let now =

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use tokio::time::Instant;
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_control::failover::CUT_OFF_AFTER;
 use waifud_hypervisor::FirmwareFiles;
 use waifud_model::{
@@ -41,7 +41,7 @@ async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[
 impl Jobs {
     pub(crate) async fn register_new_clients(&self, vm: VmId) -> Result<()> {
         let open = self.open_on_ceph(vm).await?;
-        if open == lock(&self.on_ceph).entry(vm).or_default().registered {
+        if open == self.on_ceph.lock().entry(vm).or_default().registered {
             return Ok(());
         }
         self.register(vm, open).await
@@ -54,9 +54,9 @@ impl Jobs {
         }
         let path = self.hypervisor.firmware_files(vm.id).await?;
         let now = Some((path.clone(), written_at(path).await?));
-        if lock(&self.on_ceph).entry(vm.id).or_default().variables != now {
+        if self.on_ceph.lock().entry(vm.id).or_default().variables != now {
             self.pools.share_variables(vm, &self.variables(vm.id, vm.disk_life).await?).await?;
-            lock(&self.on_ceph).entry(vm.id).or_default().variables = now;
+            self.on_ceph.lock().entry(vm.id).or_default().variables = now;
         }
         Ok(())
     }
@@ -67,13 +67,13 @@ impl Jobs {
 
     /// Registers the guest's clients of these disks. A guest that comes too late for that is destroyed.
     pub(crate) async fn register(&self, vm: VmId, open: BTreeSet<PathBuf>) -> Result<()> {
-        lock(&self.on_ceph).entry(vm).or_default().registered.clear();
+        self.on_ceph.lock().entry(vm).or_default().registered.clear();
         let registered = self.pools.register(vm, &open).await;
         if matches!(registered, Err(VolumeError::HeldElsewhere(_))) {
             self.hypervisor.force_stop(vm).await?;
         }
         registered?;
-        lock(&self.on_ceph).entry(vm).or_default().registered = open;
+        self.on_ceph.lock().entry(vm).or_default().registered = open;
         Ok(())
     }
 
@@ -111,7 +111,7 @@ impl Jobs {
     }
 
     async fn notice_variables(&self) -> Result<()> {
-        let all: Vec<_> = lock(&self.on_ceph).iter().map(|(vm, known)| (*vm, known.variables.clone())).collect();
+        let all: Vec<_> = self.on_ceph.lock().iter().map(|(vm, known)| (*vm, known.variables.clone())).collect();
         for (vm, known) in all {
             if let Some((path, at)) = known
                 && written_at(path).await? != at

@@ -5,12 +5,10 @@ use crate::{
     jobs::{Jobs, Result},
     reconcile::{DesiredVm, Owner},
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Mutex};
-use waifud_common::{
-    clock::{Clock as _, SystemClock},
-    mutex::lock,
-};
+use std::collections::BTreeMap;
+use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::{ids::VmId, time::Timestamp, vm::Vm};
 
 /// With fewer voters, the other node can have begun a history of its own.
@@ -39,23 +37,23 @@ impl Default for KnownOwnership {
 
 impl KnownOwnership {
     pub(crate) fn of(&self, vm: VmId) -> Option<Ownership> {
-        lock(&self.known).get(&vm).copied()
+        self.known.lock().get(&vm).copied()
     }
 
     pub(crate) fn set(&self, vm: VmId, ownership: Ownership) {
-        lock(&self.known).insert(vm, ownership);
+        self.known.lock().insert(vm, ownership);
     }
 
     /// The answer of the replica's node, if one has come meanwhile, counts for more.
     pub(crate) fn confirm(&self, vm: &Vm) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         if vm.moves.replica.is_none() || !known.contains_key(&vm.id) {
             known.insert(vm.id, Ownership::Owner);
         }
     }
 
     pub(crate) fn forget(&self, vm: VmId) {
-        lock(&self.known).remove(&vm);
+        self.known.lock().remove(&vm);
     }
 }
 

@@ -56,7 +56,7 @@ impl Jobs {
         let length = export.length;
         let (sender, mut pieces) = mpsc::channel(WAITING);
         let task = task.clone();
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             let send = async {
                 let mut done = 0;
                 while let Some(piece) = export.next().await.map_err(io::Error::other)? {

@@ -8,9 +8,8 @@ use crate::{
     moves::Migrator,
     reconcile::{ClaimStep, Claims, DesiredVm, DiskJobError, DiskJobs, EndStep, Ending},
 };
+use async_trait::async_trait;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{TaskId, VmId},
     storage::{DiskSet, PoolHealth},
@@ -68,7 +67,7 @@ impl DiskJobs for Migrator {
         }
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
         if vm.is_none() {
-            lock(&jobs.on_ceph).remove(&id);
+            jobs.on_ceph.lock().remove(&id);
         }
         let queue = jobs.queue(id);
         let mut state = queue.state();
@@ -117,7 +116,7 @@ impl DiskJobs for Migrator {
         let import = jobs.import(vm).await?;
         let images = jobs.pools.image_ownership(vm).await?;
         if images.is_none() {
-            lock(&jobs.on_ceph).remove(&vm.id);
+            jobs.on_ceph.lock().remove(&vm.id);
         }
         let has_former_disks = images == Some(ImageOwnership::Takeable) && jobs.pools.has_former_disks(vm).await?;
         let user_disks = jobs.pools.user_disks(vm.id).await?.into_values().map(|disk| disk.path.into()).collect();
@@ -183,7 +182,7 @@ impl DiskJobs for Migrator {
     async fn fence(&self, vm: &Vm) -> Answer<()> {
         let jobs = &self.jobs;
         jobs.pools.fence(vm).await?;
-        lock(&jobs.on_ceph).remove(&vm.id);
+        jobs.on_ceph.lock().remove(&vm.id);
         // Its disks may be new, and it may lose its node before the next pass.
         Ok(jobs.pools.share_state(vm).await?)
     }

@@ -42,6 +42,7 @@ use crate::{
     reconcile::Proposer,
 };
 pub use firmware::Pair;
+use parking_lot::Mutex;
 pub use queue::Problem;
 use queue::{Job, Queue};
 use rand::random;
@@ -53,10 +54,9 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use tokio::sync::{Semaphore, watch};
-use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError};
 use waifud_control::ports::Observer;
 use waifud_hypervisor::{FullHypervisor, HypervisorError};
@@ -146,7 +146,7 @@ pub(crate) async fn on_file<T: Send + 'static>(
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let file = path.clone();
-    let done = waifud_tasks::spawn_blocking(move || work(&file)).await;
+    let done = tokio::task::spawn_blocking(move || work(&file)).await;
     done.unwrap_or_else(|error| Err(error.into())).map_err(|error| JobError::File(path, error))
 }
 
@@ -227,12 +227,12 @@ impl Jobs {
 
     /// Why the last round for the replica of a VM has failed.
     pub fn replica_problem(&self, vm: VmId) -> Option<String> {
-        lock(&self.replica_problems).get(&vm).cloned()
+        self.replica_problems.lock().get(&vm).cloned()
     }
 
     /// Returns the problem before.
     pub(crate) fn set_replica_problem(&self, vm: VmId, problem: Option<String>) -> Option<String> {
-        let mut all = lock(&self.replica_problems);
+        let mut all = self.replica_problems.lock();
         match problem {
             Some(problem) => all.insert(vm, problem),
             None => all.remove(&vm),
@@ -266,7 +266,7 @@ impl Jobs {
 
     /// Lets reconcile look at all VMs, because a pool has changed.
     pub fn wake_all(&self) {
-        lock(&self.queues).keys().for_each(|vm| self.wake(*vm));
+        self.queues.lock().keys().for_each(|vm| self.wake(*vm));
     }
 
     pub(crate) fn wake(&self, vm: VmId) {
@@ -274,7 +274,7 @@ impl Jobs {
     }
 
     pub(crate) fn queue(&self, vm: VmId) -> Arc<Queue> {
-        Arc::clone(lock(&self.queues).entry(vm).or_insert_with(|| Queue::new(self.due.clone())))
+        Arc::clone(self.queues.lock().entry(vm).or_insert_with(|| Queue::new(self.due.clone())))
     }
 
     pub(crate) fn begin(&self, vm: VmId, kind: Kind, detail: impl Into<String>, by: Option<Actor>) -> Job {
@@ -298,7 +298,7 @@ impl Jobs {
     pub(crate) fn report(&self, vm: VmId, message: String) {
         tracing::warn!(%vm, "{message}");
         let proposer = Arc::clone(&self.proposer);
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             let command = Command::Storage(StorageCommand::Record { vm, event: StorageEvent::Notice(message) });
             if let Err(error) = proposer.propose(&format!("storage/{}", random::<u64>()), command).await {
                 tracing::info!(%vm, %error, "could not record an event");

@@ -1,16 +1,15 @@
 //! A directory with one small note for each VM, which outlasts a power cut and is also kept in memory.
 
 use super::{Result, on_file};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
-    sync::Mutex,
 };
 use waifud_common::{
     files,
-    mutex::lock,
     side_file::{SideFile, write_json},
 };
 use waifud_model::ids::VmId;
@@ -43,11 +42,11 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> NoteDir<T> {
     }
 
     pub fn of(&self, vm: VmId) -> Option<T> {
-        lock(&self.all).get(&vm).cloned()
+        self.all.lock().get(&vm).cloned()
     }
 
     pub fn all(&self) -> BTreeMap<VmId, T> {
-        lock(&self.all).clone()
+        self.all.lock().clone()
     }
 
     /// The VMs whose files exist now.
@@ -58,7 +57,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> NoteDir<T> {
     pub(crate) async fn set(&self, vm: VmId, note: T) -> Result<()> {
         let stored = note.clone();
         on_file(self.dir.clone(), move |dir| write_json(dir, &file(vm), &stored)).await?;
-        lock(&self.all).insert(vm, note);
+        self.all.lock().insert(vm, note);
         Ok(())
     }
 
@@ -69,7 +68,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> NoteDir<T> {
             false => Ok(()),
         };
         on_file(self.dir.clone(), remove).await?;
-        lock(&self.all).remove(&vm);
+        self.all.lock().remove(&vm);
         Ok(())
     }
 }

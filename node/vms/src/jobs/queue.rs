@@ -10,16 +10,13 @@
 //! a pass or a change must interrupt a transfer before it waits for it. The mutexes are never held across a wait, and
 //! their order is `Jobs::queues`, then a queue's state, then the registry of tasks.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, SnapshotId, VmId},
     name::PoolName,
@@ -137,7 +134,7 @@ impl Queue {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(crate) fn need_upkeep(&self) {

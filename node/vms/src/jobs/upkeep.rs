@@ -13,7 +13,6 @@ use tokio::{task::JoinSet, time::Instant};
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
-    mutex::lock,
 };
 use waifud_consensus::recover::epoch;
 use waifud_model::{
@@ -65,7 +64,7 @@ impl Jobs {
         let mut due: BTreeSet<_> = with_snapshots.map(|item| item.vm).collect();
         let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
         due.extend(vms.iter().filter(|vm| schedules.of_snapshots(vm).is_some()).map(|vm| vm.id));
-        lock(&self.queues).retain(|_, queue| queue.state().generation.is_some() || Arc::strong_count(queue) > 1);
+        self.queues.lock().retain(|_, queue| queue.state().generation.is_some() || Arc::strong_count(queue) > 1);
         due.into_iter().for_each(|vm| self.queue(vm).need_upkeep());
         *last = Some((next, schedules));
         Ok(if vms.is_empty() { Next::WhenWoken } else { Next::After(next - Instant::now()) })
@@ -73,7 +72,7 @@ impl Jobs {
 
     fn start_due(self: &Arc<Self>, running: &mut JoinSet<()>) -> Next {
         let mut rests = Vec::new();
-        for (vm, queue) in lock(&self.queues).iter() {
+        for (vm, queue) in self.queues.lock().iter() {
             let rest = queue.state().upkeep_in(Instant::now(), self.may_be_frozen(*vm));
             if rest == Some(Duration::ZERO) {
                 running.spawn(Arc::clone(self).upkeep(*vm, queue.start(Work::Upkeep)));

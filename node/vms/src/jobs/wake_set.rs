@@ -1,10 +1,10 @@
 //! The VMs that have to be looked at. Any number of wake-ups for one VM count as one.
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use std::{collections::BTreeSet, sync::Mutex};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 #[derive(Debug, Default)]
@@ -16,13 +16,13 @@ pub(crate) struct WakeSet {
 impl WakeSet {
     /// If the VM has a task, the next one begins after it.
     pub(crate) fn wake(&self, vm: VmId) {
-        lock(&self.due).insert(vm);
+        self.due.lock().insert(vm);
         self.added.notify_one();
     }
 
     pub(crate) async fn next(&self, busy: &BTreeSet<VmId>) -> VmId {
         loop {
-            if let Some(vm) = lock(&self.due).extract_if(.., |vm| !busy.contains(vm)).next() {
+            if let Some(vm) = self.due.lock().extract_if(.., |vm| !busy.contains(vm)).next() {
                 return vm;
             }
             self.added.notified().await;
@@ -39,7 +39,7 @@ impl WakeSet {
                 Some(vm) = running.next() => drop(busy.remove(&vm)),
                 vm = self.next(&busy) => {
                     busy.insert(vm);
-                    let task = AbortOnDropHandle::new(waifud_tasks::spawn(follow(vm)));
+                    let task = AbortOnDropHandle::new(tokio::spawn(follow(vm)));
                     running.push(async move {
                         if let Err(error) = task.await {
                             tracing::error!(%vm, %error, "the task of a replica has failed");

@@ -180,7 +180,7 @@ impl Migrator {
             };
             ask.into_iter().for_each(|(node, ask)| asks.entry(node).or_default().push(ask));
             if let Some(errand) = errand.filter(|_| known.errand.as_ref().is_none_or(|task| task.is_finished())) {
-                known.errand = Some(AbortOnDropHandle::new(waifud_tasks::spawn(Arc::clone(self).run(id, errand))));
+                known.errand = Some(AbortOnDropHandle::new(tokio::spawn(Arc::clone(self).run(id, errand))));
             }
         }
         holder.asking.retain(|_, task| !task.is_finished());
@@ -193,7 +193,7 @@ impl Migrator {
                 jobs.write_tickets(holder).await?;
             }
             for (node, asks) in asks {
-                let task = waifud_tasks::spawn(Arc::clone(self).renew(node, asks, ticket));
+                let task = tokio::spawn(Arc::clone(self).renew(node, asks, ticket));
                 holder.asking.insert(node, AbortOnDropHandle::new(task));
             }
         }

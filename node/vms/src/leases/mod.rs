@@ -19,13 +19,14 @@ mod promises;
 pub use holder::Held;
 
 use crate::{jobs::note_dir::NoteDir, moves::Migrator};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     io,
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,

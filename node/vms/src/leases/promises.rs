@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
-    mutex::lock,
 };
 use waifud_control::ports::GivenLease;
 use waifud_model::{
@@ -46,14 +45,14 @@ pub(super) struct Given {
 
 impl Leases {
     pub(crate) fn set_point(&self, vm: VmId, point: Option<Point>) {
-        let mut given = lock(&self.given);
+        let mut given = self.given.lock();
         if point.is_some() || given.contains_key(&vm) {
             given.entry(vm).or_default().point = point;
         }
     }
 
     fn renewal(&self, vm: VmId) -> Option<(Instant, Timestamp)> {
-        lock(&self.given).get(&vm)?.renewal
+        self.given.lock().get(&vm)?.renewal
     }
 
     /// An earlier run of the daemon may have renewed the lease just before this one started.
@@ -115,20 +114,20 @@ impl Migrator {
         if self.jobs.notes.last_owner(&vm) != (epoch, from) || !vm.has_replica_on(self.me) {
             return differs();
         }
-        let Given { point, ended, .. } = lock(&leases.given).get(&id).cloned().unwrap_or_default();
+        let Given { point, ended, .. } = leases.given.lock().get(&id).cloned().unwrap_or_default();
         let why = until.and_then(|until| self.obstacle(&vm, point.as_ref(), until));
         let Some(until) = until.filter(|_| why.is_none() && number > ended) else {
             if promise.is_some() {
                 leases.promised.remove(id).await?;
             }
-            lock(&leases.given).entry(id).or_default().ended = ended.max(number);
+            leases.given.lock().entry(id).or_default().ended = ended.max(number);
             return Ok(Answer::Ended(ended.max(number), why));
         };
         let wanted = Promise { number, history: self.jobs.consensus.history(), is_seized: false };
         if promise != Some(wanted) {
             leases.promised.set(id, wanted).await?;
         }
-        lock(&leases.given).entry(id).or_default().renewal = Some((Instant::now(), until));
+        leases.given.lock().entry(id).or_default().renewal = Some((Instant::now(), until));
         Ok(Answer::Renewed)
     }
 

@@ -2,6 +2,7 @@
 
 use super::{judge::Guest, notes::MoveNote};
 use crate::jobs::{JobError, Result};
+use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt::Debug, io, path::PathBuf, time::Duration};
@@ -12,7 +13,6 @@ use tokio::{
 };
 use waifud_common::causes::chain;
 use waifud_hypervisor::{Channel, HostFacts, IoUring, Line};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, TaskId, VmId},
     name::{NodeName, PoolName},

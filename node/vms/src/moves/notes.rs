@@ -3,15 +3,14 @@
 //! source of a move that still runs.
 
 use crate::jobs::{Result, note_dir::NoteDir};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::Ipv4Addr,
     path::PathBuf,
-    sync::Mutex,
 };
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{TaskId, VmId},
     name::{PoolName, VmName},
@@ -79,11 +78,11 @@ impl MoveNotes {
     }
 
     pub(crate) fn give_up(&self, vm: VmId, id: TaskId) {
-        lock(&self.given_up).insert(vm, id);
+        self.given_up.lock().insert(vm, id);
     }
 
     pub(crate) fn is_given_up(&self, vm: VmId, id: TaskId) -> bool {
-        lock(&self.given_up).get(&vm) == Some(&id)
+        self.given_up.lock().get(&vm) == Some(&id)
     }
 
     pub(crate) async fn set(&self, vm: VmId, note: MoveNote) -> Result<()> {
@@ -92,7 +91,7 @@ impl MoveNotes {
 
     pub(crate) async fn remove(&self, vm: VmId) -> Result<()> {
         self.notes.remove(vm).await?;
-        lock(&self.given_up).remove(&vm);
+        self.given_up.lock().remove(&vm);
         Ok(())
     }
 }

@@ -111,7 +111,7 @@ impl Migrator {
         let why = run.attempt.failure.unwrap_or_else(|| "the VM was deleted or replaced".to_owned());
         if end == Some(MigrationPhase::Switched) && first.mode == Mode::Restart {
             // Reconcile must not wait for that: it has to clear up here, or the VM could not come back.
-            waifud_tasks::spawn(arrival::end_task(Arc::clone(&self.jobs), vm, first, task.clone()));
+            tokio::spawn(arrival::end_task(Arc::clone(&self.jobs), vm, first, task.clone()));
         } else {
             task.end((end != Some(MigrationPhase::Switched)).then_some(why));
         }

@@ -45,7 +45,7 @@ pub fn check(settings: &Notify) -> Result<(), String> {
 }
 
 async fn blocking(call: impl FnOnce() -> Result<(), NotifyError> + Send + 'static) -> Result<(), String> {
-    waifud_tasks::spawn_blocking(call).await.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
+    tokio::task::spawn_blocking(call).await.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
 }
 
 /// Succeeds at once if this way is not set up.

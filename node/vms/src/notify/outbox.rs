@@ -1,22 +1,18 @@
 //! The messages that this node has yet to send. They are kept in a file too, but a full disk does not hold them up.
 
 use super::{WAYS, Way, send};
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use waifud_api::time::Time;
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     files,
-    mutex::lock,
 };
 use waifud_consensus::Handle;
 use waifud_control::ports::{Notice, Notifier};
-use waifud_macros::async_trait;
 use waifud_model::{alert::AlertChange, backup::Notify, side_files, time::Timestamp};
 use waifud_tasks::{Next, Periodic};
 
@@ -64,11 +60,11 @@ impl Outbox {
     }
 
     async fn change(&self, change: impl FnOnce(&mut Content)) {
-        change(&mut lock(&self.content));
+        change(&mut self.content.lock());
         let _saving = self.saving.lock().await;
         let file = self.file.clone();
-        let content = lock(&self.content).clone();
-        let save = waifud_tasks::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&content)?));
+        let content = self.content.lock().clone();
+        let save = tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&content)?));
         if let Err(error) = save.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%error, "could not save the messages that are not sent yet");
         }
@@ -88,7 +84,7 @@ impl Outbox {
     }
 
     async fn empty(&self, settings: &Notify, way: Way) -> Result<(), String> {
-        let first = || lock(&self.content).letters.iter().find(|letter| letter.way == way).cloned();
+        let first = || self.content.lock().letters.iter().find(|letter| letter.way == way).cloned();
         while let Some(letter) = first() {
             let mut notice = letter.notice.clone();
             if SystemClock.now().since(letter.at) > FIRST_RETRY {
@@ -116,7 +112,7 @@ impl Content {
 #[async_trait]
 impl Notifier for Outbox {
     fn unrecorded(&self) -> Vec<AlertChange> {
-        lock(&self.content).unrecorded.clone()
+        self.content.lock().unrecorded.clone()
     }
 
     async fn post(&self, notices: Vec<Notice>, unrecorded: Vec<AlertChange>) {

@@ -2,8 +2,8 @@
 
 use super::{ClaimStep, Claims, DesiredVm, EndStep, Ending};
 use crate::jobs::queue::Queue;
+use async_trait::async_trait;
 use std::{error::Error, fmt::Debug, sync::Arc};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{TaskId, VmId},
     vm::Vm,

@@ -74,7 +74,7 @@ impl Executor {
                     let names = vm.spec.hardware.devices.clone();
                     let sources = devices.clone();
                     let hypervisor = Arc::clone(&self.hypervisor);
-                    let look = waifud_tasks::spawn_blocking(move || look_at_devices(&*hypervisor, &names, sources));
+                    let look = tokio::task::spawn_blocking(move || look_at_devices(&*hypervisor, &names, sources));
                     seen.devices = look.await.map_err(|error| StepError::Job(error.into()))?;
                 }
                 let stands_on_nothing =
@@ -371,7 +371,7 @@ async fn refuse_shared_disks(
             turn = Some(STARTS.lock().await);
         }
         let hypervisor = Arc::clone(hypervisor);
-        let look = waifud_tasks::spawn_blocking(move || hypervisor.is_in_a_guest(&link));
+        let look = tokio::task::spawn_blocking(move || hypervisor.is_in_a_guest(&link));
         if look.await.map_err(|error| StepError::Job(error.into()))? {
             return Err(StepError::SharedDisk(name.clone()));
         }

@@ -3,13 +3,13 @@
 
 use super::{ClaimStep, Claims, DesiredVm, DiskJobError, DiskJobs, EndStep, Ending, Owner};
 use crate::jobs::{queue::Queue, wake_set::WakeSet};
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
-use waifud_common::mutex::lock;
 use waifud_hypervisor::{DomainState, Hypervisor};
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{TaskId, VmId},
     vm::Vm,
@@ -44,12 +44,12 @@ impl FakeJobs {
     }
 
     pub fn with<T>(&self, vm: VmId, change: impl FnOnce(&mut FakeVm) -> T) -> T {
-        change(lock(&self.vms).entry(vm).or_default())
+        change(self.vms.lock().entry(vm).or_default())
     }
 
     /// As the real ones do when a move leaves a note, and when the daemon finds one at its start.
     pub fn wake_endings(&self) {
-        lock(&self.vms).iter().filter(|(_, vm)| vm.ending.is_some()).for_each(|(id, _)| self.changed.wake(*id));
+        self.vms.lock().iter().filter(|(_, vm)| vm.ending.is_some()).for_each(|(id, _)| self.changed.wake(*id));
     }
 
     fn require(&self, vm: VmId, holds: bool, otherwise: &'static str) {

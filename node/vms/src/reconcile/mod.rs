@@ -136,7 +136,7 @@ impl Reconciler {
         });
         let stop = CancellationToken::new();
         let supervisor = Supervisor::new(Arc::clone(&shared));
-        let main = waifud_tasks::spawn(supervisor.run(proposer, stop.clone()));
+        let main = tokio::spawn(supervisor.run(proposer, stop.clone()));
         Self { shared, stop, main: Mutex::new(Some(main)) }
     }
 

@@ -10,16 +10,17 @@
 //! ```
 
 use super::DesiredVm;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::watch;
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_consensus::Storage;
 use waifud_control::ports::PowerError;
 use waifud_model::{
@@ -117,18 +118,18 @@ impl Overrides {
 
     async fn write(&self, change: impl FnOnce(&mut BTreeMap<VmId, Override>)) -> Result<(), OverridesError> {
         let _turn = self.writing.lock().await;
-        let mut next = lock(&self.kept).clone();
+        let mut next = self.kept.lock().clone();
         change(&mut next);
         let path = self.path.clone();
         let content = next.clone();
         let written = match self.storage {
-            Storage::Threads => waifud_tasks::spawn_blocking(move || save(&path, &content, true)).await,
+            Storage::Threads => tokio::task::spawn_blocking(move || save(&path, &content, true)).await,
             Storage::Inline { durable } => Ok(save(&path, &content, durable)),
         };
         written
             .unwrap_or_else(|died| Err(io::Error::other(died)))
             .map_err(|source| OverridesError { path: self.path.clone(), source })?;
-        *lock(&self.kept) = next;
+        *self.kept.lock() = next;
         self.changed.send_modify(|count| *count += 1);
         Ok(())
     }
@@ -139,11 +140,11 @@ impl Overrides {
     }
 
     pub fn of(&self, vm: VmId) -> Option<Override> {
-        lock(&self.kept).get(&vm).copied()
+        self.kept.lock().get(&vm).copied()
     }
 
     pub fn all(&self) -> BTreeMap<VmId, Override> {
-        lock(&self.kept).clone()
+        self.kept.lock().clone()
     }
 
     pub fn apply_to(&self, mut desired: DesiredVm) -> DesiredVm {

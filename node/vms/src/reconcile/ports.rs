@@ -1,9 +1,9 @@
 //! The traits through which reconcile uses the rest of the node: the desired state, reports and observations. The node
 //! implements them with consensus and gossip, simulations with plain maps.
 
+use async_trait::async_trait;
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use tokio::sync::watch;
-use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     host::DeviceSource,

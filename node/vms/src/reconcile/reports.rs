@@ -6,13 +6,9 @@ use super::{
     backoff::Backoff,
     ports::{ProposeFailure, Proposer},
 };
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::Notify;
-use waifud_common::mutex::lock;
 use waifud_model::{
     command::{Command, VmReport},
     ids::{Generation, VmId},
@@ -76,7 +72,7 @@ impl Reports {
     }
 
     fn push(&self, entry: Entry) {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         // Without quorum a report has no effect, and the VM's task sends it again and again.
         if !entry.is_history() && queue.contains(&entry) {
             return;
@@ -93,7 +89,7 @@ impl Reports {
 
     /// Takes the next batch: either a run of events, or one report of another kind.
     fn take(&self) -> Vec<Entry> {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         if matches!(queue.front(), Some(Entry::Gone(..) | Entry::Power(_))) {
             return queue.pop_front().into_iter().collect();
         }

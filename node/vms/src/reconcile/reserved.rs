@@ -1,13 +1,12 @@
 //! Which addresses are reserved and in use on this node.
 
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
-    sync::Mutex,
     time::Duration,
 };
 use tokio::time::Instant;
-use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, vm::Vm};
 use waifud_net::{GuestNetwork, NetworkError, Reservation};
 
@@ -28,29 +27,29 @@ pub(super) struct Reserved {
 
 impl Reserved {
     pub(super) fn set_vms<'a>(&self, vms: impl Iterator<Item = &'a Vm> + Clone) {
-        *lock(&self.vm_addresses) = vms.clone().map(|vm| (vm.ip, vm.id)).collect();
-        *lock(&self.unused) = vms.filter(|vm| !vm.spec.hardware.cluster_card).map(|vm| vm.id).collect();
+        *self.vm_addresses.lock() = vms.clone().map(|vm| (vm.ip, vm.id)).collect();
+        *self.unused.lock() = vms.filter(|vm| !vm.spec.hardware.cluster_card).map(|vm| vm.id).collect();
     }
 
     /// Whether the VM has a card for its address.
     pub(super) fn is_used(&self, vm: VmId) -> bool {
-        !lock(&self.unused).contains(&vm)
+        !self.unused.lock().contains(&vm)
     }
 
     pub(super) fn set_running(&self, addresses: BTreeMap<VmId, Ipv4Addr>) {
-        *lock(&self.running) = addresses;
+        *self.running.lock() = addresses;
     }
 
     pub(super) fn other_guest_at(&self, vm: &Vm) -> Option<VmId> {
-        lock(&self.running).iter().find(|(id, ip)| **ip == vm.ip && **id != vm.id).map(|(id, _)| *id)
+        self.running.lock().iter().find(|(id, ip)| **ip == vm.ip && **id != vm.id).map(|(id, _)| *id)
     }
 
     pub(super) fn vm_at(&self, ip: Ipv4Addr) -> Option<VmId> {
-        lock(&self.vm_addresses).get(&ip).copied()
+        self.vm_addresses.lock().get(&ip).copied()
     }
 
     pub(super) fn address(&self, vm: VmId) -> Option<Ipv4Addr> {
-        lock(&self.vm_addresses).iter().find(|(_, whose)| **whose == vm).map(|(ip, _)| *ip)
+        self.vm_addresses.lock().iter().find(|(_, whose)| **whose == vm).map(|(ip, _)| *ip)
     }
 
     pub(super) async fn has(&self, network: &dyn GuestNetwork, vm: &Vm) -> Result<bool, NetworkError> {
@@ -60,7 +59,7 @@ impl Reserved {
 
     /// True if the address is reserved, but not for a VM in this node's records.
     pub(super) async fn has_only(&self, network: &dyn GuestNetwork, ip: Ipv4Addr) -> Result<bool, NetworkError> {
-        let taken = lock(&self.vm_addresses).contains_key(&ip);
+        let taken = self.vm_addresses.lock().contains_key(&ip);
         Ok(!taken && self.any(network, |listed| listed.ip == ip).await?)
     }
 
@@ -70,24 +69,24 @@ impl Reserved {
         is_it: impl Fn(&Reservation) -> bool,
     ) -> Result<bool, NetworkError> {
         let _turn = self.listing.lock().await;
-        let fresh = lock(&self.listed).as_ref().is_some_and(|(at, _)| at.elapsed() < LISTING);
+        let fresh = self.listed.lock().as_ref().is_some_and(|(at, _)| at.elapsed() < LISTING);
         if !fresh {
             let all = network.reserved().await?.into_iter().collect();
-            *lock(&self.listed) = Some((Instant::now(), all));
+            *self.listed.lock() = Some((Instant::now(), all));
         }
-        Ok(lock(&self.listed).as_ref().is_some_and(|(_, all)| all.iter().any(is_it)))
+        Ok(self.listed.lock().as_ref().is_some_and(|(_, all)| all.iter().any(is_it)))
     }
 
     pub(super) fn add(&self, vm: &Vm) {
         let new = reservation(vm);
-        if let Some((_, all)) = lock(&self.listed).as_mut() {
+        if let Some((_, all)) = self.listed.lock().as_mut() {
             all.retain(|old| !old.collides(&new));
             all.insert(new);
         }
     }
 
     pub(super) fn forget(&self, ip: Ipv4Addr) {
-        if let Some((_, all)) = lock(&self.listed).as_mut() {
+        if let Some((_, all)) = self.listed.lock().as_mut() {
             all.retain(|old| old.ip != ip);
         }
     }

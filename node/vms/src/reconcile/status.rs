@@ -5,14 +5,10 @@ use super::{
     plan::{Hold, Pending, Plan, Step},
     ports::Observations,
 };
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 use waifud_common::clock::Clock;
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, VmId},
     observed::{SeenBy, SeenBySet, VmObservation, VmState, Waits},
@@ -131,11 +127,11 @@ impl Statuses {
     }
 
     pub(super) fn get(&self, vm: VmId) -> Option<VmStatus> {
-        lock(&self.vms).get(&vm).cloned()
+        self.vms.lock().get(&vm).cloned()
     }
 
     pub(super) fn all(&self) -> BTreeMap<VmId, VmStatus> {
-        lock(&self.vms).clone()
+        self.vms.lock().clone()
     }
 
     /// Records a VM's state. Without a generation the last one is kept: the VM does not satisfy the record yet.
@@ -156,7 +152,7 @@ impl Statuses {
     /// Records a VM's state and what else an observation of its guest showed.
     pub(super) fn record_guest(&self, vm: VmId, state: VmState, generation: Option<Generation>, guest: Guest) {
         let Guest { started, cloud_init_done, waits, lacks_memory } = guest;
-        let mut vms = lock(&self.vms);
+        let mut vms = self.vms.lock();
         let before = vms.get(&vm).map(|status| status.observation);
         let generation = generation.or(before.map(|seen| seen.generation)).unwrap_or_default();
         let since = match before {
@@ -186,7 +182,7 @@ impl Statuses {
 
     /// Records that a running guest was seen, unless that was before its current run. Without `at` it was seen just now.
     pub(super) fn record_seen(&self, vm: VmId, by: SeenBy, at: Option<Timestamp>) {
-        let mut vms = lock(&self.vms);
+        let mut vms = self.vms.lock();
         let Some(status) = vms.get_mut(&vm) else { return };
         let now = self.clock.now();
         let seen = &mut status.observation;
@@ -215,7 +211,7 @@ impl Statuses {
     /// Marks guests that have been silent for too long as unseen, and removes their sightings.
     pub(super) fn expire_silent(&self, has_address: impl Fn(VmId) -> bool) {
         let now = self.clock.now();
-        for (vm, status) in lock(&self.vms).iter_mut() {
+        for (vm, status) in self.vms.lock().iter_mut() {
             let seen = &mut status.observation;
             if seen.state == VmState::Running && !seen.unseen && status.last_seen.is_lost(now) && has_address(*vm) {
                 tracing::warn!(%vm, "the guest does not answer at its address");
@@ -227,7 +223,7 @@ impl Statuses {
     }
 
     pub(super) fn running(&self) -> Vec<VmId> {
-        let vms = lock(&self.vms);
+        let vms = self.vms.lock();
         vms.iter().filter(|(_, status)| status.observation.state == VmState::Running).map(|(vm, _)| *vm).collect()
     }
 
@@ -236,7 +232,7 @@ impl Statuses {
         let all: SeenBySet = [SeenBy::Lease, SeenBy::Arp, SeenBy::Agent].into_iter().collect();
         let partial =
             |seen: &VmObservation| seen.state == VmState::Running && all.iter().any(|by| !seen.seen_by.has(by));
-        let vms = lock(&self.vms);
+        let vms = self.vms.lock();
         let seen = vms.iter().map(|(vm, status)| (*vm, status.observation));
         seen.filter(|(_, seen)| partial(seen)).map(|(vm, seen)| (vm, seen.seen_by)).collect()
     }
@@ -249,7 +245,7 @@ impl Statuses {
     }
 
     pub(super) fn set_all_unknown(&self) {
-        let known: Vec<_> = lock(&self.vms).keys().copied().collect();
+        let known: Vec<_> = self.vms.lock().keys().copied().collect();
         for vm in known {
             self.record_state(vm, VmState::Unknown, None);
         }
@@ -285,13 +281,13 @@ impl Statuses {
     }
 
     pub(super) fn withdraw(&self, vm: VmId) {
-        if lock(&self.vms).remove(&vm).is_some() {
+        if self.vms.lock().remove(&vm).is_some() {
             self.observations.withdraw(vm);
         }
     }
 
     fn update(&self, vm: VmId, change: impl FnOnce(&mut VmStatus)) {
-        if let Some(status) = lock(&self.vms).get_mut(&vm) {
+        if let Some(status) = self.vms.lock().get_mut(&vm) {
             change(status);
         }
     }
@@ -313,7 +309,7 @@ mod tests {
 
     impl Observations for Published {
         fn publish(&self, _: VmId, seen: VmObservation) {
-            lock(&self.0).push(seen.to_string());
+            self.0.lock().push(seen.to_string());
         }
 
         fn withdraw(&self, _: VmId) {}
@@ -333,7 +329,7 @@ mod tests {
 
     impl Clock for Moving {
         fn now(&self) -> Timestamp {
-            Timestamp(*lock(&self.0))
+            Timestamp(*self.0.lock())
         }
     }
 
@@ -354,7 +350,7 @@ mod tests {
         statuses.record_state(vm, VmState::Stopped, Some(Generation(2)));
         assert!(statuses.partly_seen().is_empty());
         assert_eq!(
-            *lock(&sent.0),
+            *sent.0.lock(),
             [
                 "preparing 1 50000 - -",
                 "running 1 50000 - -",
@@ -373,7 +369,7 @@ mod tests {
         let vm = VmId::from_random([1; 16]);
         statuses.record_failed(vm, Some(Generation(1)), true);
         statuses.record_state(vm, VmState::Failed, None);
-        assert_eq!(*lock(&sent.0), ["failed 1 5 -w -", "failed 1 5 - -"]);
+        assert_eq!(*sent.0.lock(), ["failed 1 5 -w -", "failed 1 5 - -"]);
     }
 
     #[test]
@@ -383,7 +379,7 @@ mod tests {
         let statuses = Statuses::new(Arc::clone(&sent) as Arc<dyn Observations>, Arc::clone(&clock) as Arc<dyn Clock>);
         let vm = VmId::from_random([1; 16]);
         let at = |minutes: u64| {
-            *lock(&clock.0) = minutes * 60_000;
+            *clock.0.lock() = minutes * 60_000;
             Timestamp(minutes * 60_000)
         };
         statuses.record_state(vm, VmState::Running, Some(Generation(1)));
@@ -397,7 +393,7 @@ mod tests {
         statuses.record_seen(vm, SeenBy::Arp, Some(later));
         statuses.expire_silent(|_| true);
         let expected = ["running 1 0 - -", "running 1 0 l -", "running 1 0 -u -", "running 1 0 a -"];
-        assert_eq!(*lock(&sent.0), expected, "neither an old lease nor an agent proves reachability");
+        assert_eq!(*sent.0.lock(), expected, "neither an old lease nor an agent proves reachability");
         assert_eq!(statuses.get(vm).unwrap().held(), None);
     }
 

@@ -69,8 +69,8 @@ impl Supervisor {
     /// Runs until `stop` is cancelled, then ends all tasks, if necessary in the middle of a step. Guests keep running.
     pub(super) async fn run(mut self, proposer: Arc<dyn Proposer>, stop: CancellationToken) {
         let reports = Arc::clone(&self.shared.reports);
-        let carrier = waifud_tasks::spawn(async move { reports.carry(&*proposer).await });
-        let guest_probe = waifud_tasks::spawn(guest_probe::run(Arc::clone(&self.shared)));
+        let carrier = tokio::spawn(async move { reports.carry(&*proposer).await });
+        let guest_probe = tokio::spawn(guest_probe::run(Arc::clone(&self.shared)));
         stop.run_until_cancelled_owned(self.watch()).await;
         carrier.abort();
         guest_probe.abort();

@@ -3,17 +3,12 @@
 
 mod series;
 
+use parking_lot::Mutex;
 use series::Series;
-use std::{
-    collections::BTreeMap,
-    io,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use waifud_api::usage::{NodeUsage, UsageHistory, UsageSample, UsageSpan};
-use waifud_common::{files, mutex::lock};
+use waifud_common::files;
 use waifud_control::ports::GuestCounters;
 use waifud_hypervisor::Usage;
 use waifud_model::{ids::VmId, observed::VmUsage, side_files, time::Timestamp};
@@ -44,36 +39,36 @@ impl History {
     pub async fn save(&self) -> io::Result<()> {
         let Self { file, kept } = self.clone();
         let write = move || {
-            let bytes = rmp_serde::to_vec(&lock(&kept).series).map_err(io::Error::other)?;
+            let bytes = rmp_serde::to_vec(&kept.lock().series).map_err(io::Error::other)?;
             files::replace(&file, &bytes)
         };
-        waifud_tasks::spawn_blocking(write).await?
+        tokio::task::spawn_blocking(write).await?
     }
 
     /// The past of a VM that moves to another node, for [`Self::take`].
     pub fn pack(&self, vm: VmId) -> Option<Vec<u8>> {
-        rmp_serde::to_vec(lock(&self.kept).series.get(&Some(vm))?).ok()
+        rmp_serde::to_vec(self.kept.lock().series.get(&Some(vm))?).ok()
     }
 
     pub fn take(&self, vm: VmId, packed: &[u8]) {
         match parse(packed) {
-            Ok(series) => drop(lock(&self.kept).series.insert(Some(vm), series)),
+            Ok(series) => drop(self.kept.lock().series.insert(Some(vm), series)),
             Err(error) => tracing::warn!(%vm, %error, "the charts of a VM did not move with it"),
         }
     }
 
     pub fn of(&self, vm: Option<VmId>, span: UsageSpan) -> UsageHistory {
-        lock(&self.kept).series.get(&vm).unwrap_or(&Series::default()).of(span)
+        self.kept.lock().series.get(&vm).unwrap_or(&Series::default()).of(span)
     }
 
     pub fn counters(&self, vm: VmId) -> Option<GuestCounters> {
-        let (_, Usage { cpu_ns, memory, traffic, .. }) = *lock(&self.kept).last.get(&vm)?;
+        let (_, Usage { cpu_ns, memory, traffic, .. }) = *self.kept.lock().last.get(&vm)?;
         Some(GuestCounters { cpu: Duration::from_nanos(cpu_ns), memory, traffic })
     }
 
     /// Takes a measurement of the node and all running guests, and returns the guests' usage since the last one.
     pub fn add(&self, now: Instant, at: Timestamp, used: &[Usage], node: Option<NodeUsage>) -> Vec<(VmId, VmUsage)> {
-        let Kept { last, series } = &mut *lock(&self.kept);
+        let Kept { last, series } = &mut *self.kept.lock();
         let before = std::mem::replace(last, used.iter().map(|usage| (usage.vm, (now, *usage))).collect());
         let since = |vm| before.get(&vm).map(|(then, usage)| (now - *then, *usage));
         let samples: Vec<_> = used.iter().map(|usage| (usage.vm, sample(at, usage, since(usage.vm)))).collect();

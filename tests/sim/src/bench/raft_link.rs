@@ -1,10 +1,10 @@
 //! Connects the replica of the [crowd](super::crowd) with real daemons.
 
+use async_trait::async_trait;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use std::{path::PathBuf, time::Duration};
 use waifud_consensus::{Handle, RpcKind, Transport, TransportError};
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, Service};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// The maximum size of a call, which may contain a batch of entries.

@@ -5,7 +5,6 @@
 
 use super::{
     clock::WallClock,
-    lock,
     oracle::{Operation, Oracle},
     planted::Planted,
     rng::SimRng,
@@ -13,9 +12,10 @@ use super::{
     verbs::Verb,
 };
 use anyhow::Result;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use waifud_consensus::{Committed, Handle, Proposal, ProposeError};
 use waifud_model::{
@@ -64,7 +64,7 @@ impl Client {
 
     /// Chooses a request: a new one, or an earlier one again, like after a lost answer.
     pub(crate) fn choose(&self, rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result<usize> {
-        let mut oracle = lock(&self.oracle);
+        let mut oracle = self.oracle.lock();
         let made: Vec<VmId> = oracle.created().map(|(_, vm)| vm.id).collect();
         let again: Vec<usize> = (0..oracle.requests.len()).collect();
         let operation = match rng.within(0..100) {
@@ -95,13 +95,13 @@ impl Client {
     /// Creates a request that adds a template version.
     pub(crate) fn new_template(&self, rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result<usize> {
         let operation = template(rng, nodes, ImageFormat::Qcow2)?;
-        Ok(lock(&self.oracle).ask(key(rng, &operation), operation))
+        Ok(self.oracle.lock().ask(key(rng, &operation), operation))
     }
 
     /// Sends the request, records the answer, and returns it if the request was committed.
     pub(crate) async fn ask(self, request: usize, access: NodeAccess, mut rng: SimRng) -> Option<Committed> {
         let (key, operation) = {
-            let oracle = lock(&self.oracle);
+            let oracle = self.oracle.lock();
             let known = &oracle.requests[request];
             (known.key.clone(), known.operation.clone())
         };
@@ -111,7 +111,7 @@ impl Client {
             Command::CreateVm(create) => Some((create.id, create.node)),
             _ => None,
         };
-        lock(&self.oracle).begin_attempt(request, minted);
+        self.oracle.lock().begin_attempt(request, minted);
         self.trace.line(format_args!("ask {request} at {}: {command:?}", access.node));
         let answer = match self.propose(&access, key, command).await {
             // The handle of a crashed daemon has read this in the database of its successor. A real one is gone.
@@ -119,14 +119,14 @@ impl Client {
             answer => answer,
         };
         self.trace.line(format_args!("answer to {request}: {answer:?}"));
-        lock(&self.oracle).finish_attempt(request, minted.map(|(vm, _)| vm), &answer);
+        self.oracle.lock().finish_attempt(request, minted.map(|(vm, _)| vm), &answer);
         if let (Operation::Do { vm, verb, expect }, Err(error)) = (&operation, &answer)
             && matches!(error, ProposeError::NoQuorum { .. } | ProposeError::NoLeaderYet | ProposeError::Unknown)
         {
             let alone = verb.alone(*vm, *expect, &access).await;
             self.trace.line(format_args!("{} handles {request} without the cluster: {alone:?}", access.node));
             if let Ok(Some(promise)) = alone {
-                lock(&self.oracle).promise(*vm, promise);
+                self.oracle.lock().promise(*vm, promise);
             }
         }
         answer.ok()

@@ -4,12 +4,14 @@
 //! As with QUIC, only an answer shows that a request was served. Proposals are never duplicated, because a stream delivers its
 //! bytes once.
 
-use super::{lock, planted::Planted, rng::SimRng, trace::Trace};
+use super::{planted::Planted, rng::SimRng, trace::Trace};
+use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -18,7 +20,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 use waifud_consensus::{Handle, RpcKind, Transport, TransportError};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// The network's faults.
@@ -94,53 +95,53 @@ impl Fabric {
 
     /// Connects a node that has started.
     pub(crate) fn attach(&self, node: NodeId, handle: Handle) {
-        lock(&self.inner).up.insert(node, (handle, Runtime::current()));
+        self.inner.lock().up.insert(node, (handle, Runtime::current()));
     }
 
     /// Disconnects a node that has stopped.
     pub(crate) fn detach(&self, node: NodeId) {
-        lock(&self.inner).up.remove(&node);
+        self.inner.lock().up.remove(&node);
     }
 
     /// Records the log index at which a node became a member.
     pub(crate) fn joined(&self, node: NodeId, index: u64) {
-        lock(&self.inner).joined.insert(node, index);
+        self.inner.lock().joined.insert(node, index);
     }
 
     /// Drops all messages from one node to another.
     pub(crate) fn cut(&self, from: NodeId, to: NodeId) {
-        lock(&self.inner).cut.insert((from, to));
+        self.inner.lock().cut.insert((from, to));
     }
 
     /// Reconnects all nodes.
     pub(crate) fn reconnect_all(&self) {
-        lock(&self.inner).cut.clear();
+        self.inner.lock().cut.clear();
     }
 
     /// Sets the network's faults.
     pub(crate) fn set_quality(&self, quality: Quality) {
-        lock(&self.inner).quality = quality;
+        self.inner.lock().quality = quality;
     }
 
     /// Changes the log entries that are sent to a node: see [`Planted::Divergence`].
     pub(crate) fn corrupt(&self, planted: Option<Planted>, node: NodeId) {
-        lock(&self.inner).corrupted = (planted == Some(Planted::Divergence)).then_some(node);
+        self.inner.lock().corrupted = (planted == Some(Planted::Divergence)).then_some(node);
     }
 
     /// Whether one node can send messages to another, apart from random loss.
     pub(crate) fn reaches(&self, from: NodeId, to: NodeId) -> bool {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         inner.up.contains_key(&from) && inner.up.contains_key(&to) && !inner.cut.contains(&(from, to))
     }
 
     /// The number of messages and snapshots sent so far.
     pub(crate) fn counts(&self) -> (u64, u64) {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         (inner.messages, inner.snapshots)
     }
 
     fn send(&self, from: NodeId, to: NodeId, kind: Option<RpcKind>, size: usize) -> Delivery {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         inner.messages += 1;
         let number = inner.messages;
         let Quality { loss, twice, late, micros } = inner.quality;
@@ -164,7 +165,7 @@ impl Fabric {
 
     /// The receiver of a message that arrives now.
     fn arrive(&self, from: NodeId, to: NodeId) -> Arrival {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         if inner.cut.contains(&(from, to)) {
             return Arrival::Silence;
         }
@@ -178,7 +179,7 @@ impl Fabric {
 
     async fn knows(&self, judge: NodeId, other: NodeId) -> bool {
         let (handle, known, joined) = {
-            let inner = lock(&self.inner);
+            let inner = self.inner.lock();
             let Some((handle, _)) = inner.up.get(&judge).cloned() else { return true };
             (handle, inner.tables.get(&judge).cloned(), inner.joined.get(&other).copied())
         };
@@ -189,7 +190,7 @@ impl Fabric {
                 // An unreadable table rejects no peer.
                 let nodes = handle.read(|view| view.nodes()).await.unwrap_or_default();
                 let table: BTreeSet<_> = nodes.into_iter().map(|node| node.id).collect();
-                lock(&self.inner).tables.insert(judge, (index, table.clone()));
+                self.inner.lock().tables.insert(judge, (index, table.clone()));
                 table
             }
         };
@@ -200,7 +201,7 @@ impl Fabric {
     /// Delays an answer and returns whether it arrives.
     async fn back(&self, from: NodeId, to: NodeId, number: u64, size: usize) -> bool {
         let (takes, lost) = {
-            let mut inner = lock(&self.inner);
+            let mut inner = self.inner.lock();
             let Quality { loss, late, micros, .. } = inner.quality;
             let takes = if inner.rng.permille(late) {
                 inner.rng.millis(100..3000)
@@ -211,11 +212,11 @@ impl Fabric {
         };
         self.trace.line(format_args!("ans {number} {size} takes {takes:?}{}", if lost { ", lost" } else { "" }));
         sleep(takes).await;
-        !lost && !lock(&self.inner).cut.contains(&(from, to))
+        !lost && !self.inner.lock().cut.contains(&(from, to))
     }
 
     fn bytes_for(&self, to: NodeId, kind: RpcKind, body: Bytes) -> Bytes {
-        let corrupted = kind == RpcKind::AppendEntries && lock(&self.inner).corrupted == Some(to);
+        let corrupted = kind == RpcKind::AppendEntries && self.inner.lock().corrupted == Some(to);
         if !corrupted {
             return body;
         }
@@ -294,7 +295,7 @@ impl Transport for Line {
 
     async fn send_snapshot(&self, to: NodeId, header: Bytes, file: PathBuf) -> Answer {
         let bytes = std::fs::read(file).map_err(|error| broken(to, &error))?;
-        lock(&self.fabric.inner).snapshots += 1;
+        self.fabric.inner.lock().snapshots += 1;
         let delivery = self.fabric.send(self.from, to, None, bytes.len());
         sleep(delivery.takes).await;
         let (peer, runtime) = match self.fabric.arrive(self.from, to) {

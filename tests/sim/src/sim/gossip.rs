@@ -1,10 +1,11 @@
 //! A simple replacement for the gossip protocol: in each round, every node receives the observations of all nodes that can
 //! reach it. From this follow each node's [`Liveness`] and its view of the other nodes' VMs.
 
-use super::{fabric::Fabric, host::Host, lock};
+use super::{fabric::Fabric, host::Host};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
@@ -57,21 +58,21 @@ pub(crate) struct Gossip {
 impl Gossip {
     /// Adds a node that has just started and has received nothing.
     pub(crate) fn join(&self, node: NodeId) -> watch::Receiver<Liveness> {
-        lock(&self.members).entry(node).insert_entry(Member::default()).get().liveness.subscribe()
+        self.members.lock().entry(node).insert_entry(Member::default()).get().liveness.subscribe()
     }
 
     /// Removes a node that has stopped.
     pub(crate) fn leave(&self, node: NodeId) {
-        lock(&self.members).remove(&node);
+        self.members.lock().remove(&node);
     }
 
     pub(crate) fn add_image(&self, image: Blake3) {
-        lock(&self.images).insert(image);
+        self.images.lock().insert(image);
     }
 
     /// Gives a node the reports of all nodes that can reach it.
     pub(crate) fn receive(&self, me: NodeId, fabric: &Fabric, clock_offset_ms: i64) {
-        let (mut members, now) = (lock(&self.members), Instant::now());
+        let (mut members, now) = (self.members.lock(), Instant::now());
         let senders = members.iter().filter(|(other, _)| **other == me || fabric.reaches(**other, me));
         let news: Vec<_> = senders
             .map(|(other, member)| (*other, (now, Arc::clone(&member.published), super::clock::now())))
@@ -87,7 +88,7 @@ impl Gossip {
                 liveness.alive.insert(*other);
             }
             let (level, images) =
-                (KnownLevel { level: level::NEWEST, ..KnownLevel::default() }, lock(&self.images).clone());
+                (KnownLevel { level: level::NEWEST, ..KnownLevel::default() }, self.images.lock().clone());
             let seen = NodeSeen {
                 alive,
                 level,
@@ -107,7 +108,7 @@ impl Gossip {
     /// The nodes that a node sees alive, including itself.
     pub(crate) fn alive_nodes(&self, me: NodeId) -> BTreeSet<NodeId> {
         let mut alive =
-            lock(&self.members).get(&me).map(|member| member.liveness.borrow().alive.clone()).unwrap_or_default();
+            self.members.lock().get(&me).map(|member| member.liveness.borrow().alive.clone()).unwrap_or_default();
         alive.insert(me);
         alive
     }
@@ -118,7 +119,7 @@ impl Gossip {
     }
 
     fn report(&self, me: NodeId, of: NodeId) -> Option<Arc<Report>> {
-        let members = lock(&self.members);
+        let members = self.members.lock();
         let member = members.get(&me)?;
         Some(Arc::clone(if me == of { &member.published } else { &member.heard.get(&of)?.1 }))
     }
@@ -156,7 +157,7 @@ impl Publisher {
     }
 
     fn change(&self, change: impl FnOnce(&mut Report)) {
-        if let Some(member) = lock(&self.gossip.members).get_mut(&self.node) {
+        if let Some(member) = self.gossip.members.lock().get_mut(&self.node) {
             change(Arc::make_mut(&mut member.published));
         }
     }
@@ -188,7 +189,7 @@ impl PublishPools for Publisher {
 
 impl Observer for Publisher {
     fn observed(&self) -> watch::Receiver<Arc<Observed>> {
-        lock(&self.gossip.members).get(&self.node).map(|member| member.observed.clone()).unwrap_or_default().subscribe()
+        self.gossip.members.lock().get(&self.node).map(|member| member.observed.clone()).unwrap_or_default().subscribe()
     }
 
     fn is_libvirt_down(&self, node: NodeId) -> bool {

@@ -2,8 +2,7 @@
 //! node, and reach the desired state, each within a time limit.
 
 use super::{
-    fabric::Quality, faults, host::Host, invariants::Replica, lock, node::Node, oracle::Operation, settled,
-    world::World,
+    fabric::Quality, faults, host::Host, invariants::Replica, node::Node, oracle::Operation, settled, world::World,
 };
 use anyhow::Result;
 use std::{collections::BTreeSet, time::Duration};
@@ -82,7 +81,7 @@ async fn writable(world: &mut World, node: NodeId) -> Result<Option<String>> {
 
 /// What differs from the desired state.
 async fn unsettled(world: &mut World) -> Result<Option<String>> {
-    let open = lock(&world.client.oracle).open;
+    let open = world.client.oracle.lock().open;
     if open > 0 {
         return Ok(Some(format!("{open} requests have no answer")));
     }
@@ -103,7 +102,7 @@ async fn unsettled(world: &mut World) -> Result<Option<String>> {
     if replicas.iter().any(|replica| replica.leads.is_some() && world.witness == Some(replica.node)) {
         return Ok(Some("the witness leads".to_owned()));
     }
-    let minted: Vec<VmId> = lock(&world.client.oracle).minted.keys().copied().collect();
+    let minted: Vec<VmId> = world.client.oracle.lock().minted.keys().copied().collect();
     for host in &world.hosts {
         if let Some(wrong) = wrong(world, host, replica, &minted).await? {
             return Ok(Some(wrong));
@@ -126,7 +125,7 @@ async fn wrong(world: &World, host: &Host, replica: &Replica, minted: &[VmId]) -
 
 /// A power change that was made without quorum must still apply, unless a later power command replaced it.
 fn lost_promise(world: &World, replica: &Replica) -> Option<String> {
-    let oracle = lock(&world.client.oracle);
+    let oracle = world.client.oracle.lock();
     oracle.promises.iter().find_map(|(id, promise)| {
         let vm = replica.state.vms.get(id)?;
         let is_lost = vm.phase == Phase::Live
@@ -153,7 +152,7 @@ fn unpublished(world: &World, replica: &Replica) -> Option<String> {
 /// Repeats every acknowledged create through a random node. The answer must be the original one.
 async fn repeat_creates(world: &mut World) -> Result<Option<String>> {
     let acknowledged: Vec<(usize, VmId)> = {
-        let oracle = lock(&world.client.oracle);
+        let oracle = world.client.oracle.lock();
         let all = oracle.requests.iter().enumerate();
         let created = all
             .filter(|(_, request)| matches!(request.operation, Operation::Create { .. }) && request.accepted.is_some());

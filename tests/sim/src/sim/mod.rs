@@ -53,12 +53,7 @@ pub use rng::SimRng;
 pub use tally::Tally;
 
 use serde::{Deserialize, Serialize};
-use std::{
-    fmt,
-    io::Write,
-    path::PathBuf,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{fmt, io::Write, path::PathBuf};
 
 /// The runs with VMs and their disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,9 +122,4 @@ pub fn run(run: Run) -> anyhow::Result<Outcome> {
     // Ends the remaining tasks before the caller continues.
     drop(runtime);
     outcome
-}
-
-/// Ignores poisoned locks: the simulation has one thread, and [`panics`] reports every panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,7 @@
 //! Records panics anywhere in the process. Without this, panics in tokio tasks would be missed, because tokio catches them.
 
-use super::lock;
-use std::{
-    panic,
-    sync::{Mutex, Once},
-};
+use parking_lot::Mutex;
+use std::{panic, sync::Once};
 
 static FIRST: Mutex<Option<String>> = Mutex::new(None);
 
@@ -14,7 +11,7 @@ pub(crate) fn watch() {
     ONCE.call_once(|| {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            lock(&FIRST).get_or_insert_with(|| info.to_string());
+            FIRST.lock().get_or_insert_with(|| info.to_string());
             before(info);
         }));
     });
@@ -22,5 +19,5 @@ pub(crate) fn watch() {
 
 /// The first panic since the last call.
 pub(crate) fn take() -> Option<String> {
-    lock(&FIRST).take()
+    FIRST.lock().take()
 }

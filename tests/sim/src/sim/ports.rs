@@ -1,17 +1,18 @@
 //! Wraps the product's ports to plant a bug. Without a bug, the real port is returned unchanged.
 
-use super::{lock, planted::Planted};
+use super::planted::Planted;
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use tokio::sync::{broadcast, watch};
 use waifud_consensus::Handle;
 use waifud_hypervisor::{
     Adjustment, Domain, DomainEvent, DomainSpec, Health, Hypervisor, HypervisorError, Line, Nic, StartMode, Usage,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
     size::ByteSize,
@@ -156,7 +157,7 @@ impl Hypervisor for SharesAddresses {
     }
 
     async fn define(&self, spec: &DomainSpec) -> Result<(), HypervisorError> {
-        let before = lock(&self.last).replace((spec.vm, spec.nic.clone()));
+        let before = self.last.lock().replace((spec.vm, spec.nic.clone()));
         let nic = match before {
             Some((vm, nic)) if vm != spec.vm => nic,
             _ => spec.nic.clone(),
@@ -234,12 +235,12 @@ impl Volumes for KeepsDisks {
     }
 
     async fn find(&self, vm: VmId, disk_life: u32) -> Result<Option<Volume>, VolumeError> {
-        let removed = lock(&self.removed).contains(&vm);
+        let removed = self.removed.lock().contains(&vm);
         if removed { Ok(None) } else { self.real.find(vm, disk_life).await }
     }
 
     async fn disks(&self, vm: VmId) -> Result<Disks, VolumeError> {
-        let removed = lock(&self.removed).contains(&vm);
+        let removed = self.removed.lock().contains(&vm);
         if removed { Ok(Disks::default()) } else { self.real.disks(vm).await }
     }
 
@@ -278,7 +279,7 @@ impl Volumes for KeepsDisks {
     }
 
     async fn set_aside(&self, vm: VmId, _: Option<&Vm>) -> Result<(), VolumeError> {
-        lock(&self.removed).push(vm);
+        self.removed.lock().push(vm);
         Ok(())
     }
 
@@ -291,7 +292,7 @@ impl Volumes for KeepsDisks {
     }
 
     async fn list(&self) -> Result<Vec<VmId>, VolumeError> {
-        let removed = lock(&self.removed).clone();
+        let removed = self.removed.lock().clone();
         Ok(self.real.list().await?.into_iter().filter(|vm| !removed.contains(vm)).collect())
     }
 }

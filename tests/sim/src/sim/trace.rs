@@ -1,11 +1,8 @@
 //! A log of all events of a run, and its digest. Two runs with the same digest were identical.
 
-use super::{clock, lock};
-use std::{
-    fmt,
-    io::Write,
-    sync::{Arc, Mutex},
-};
+use super::clock;
+use parking_lot::Mutex;
+use std::{fmt, io::Write, sync::Arc};
 use tokio::time::Instant;
 
 /// The trace of one run. Clones share it.
@@ -25,7 +22,7 @@ impl Trace {
     }
 
     pub(crate) fn line(&self, what: fmt::Arguments<'_>) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.lock();
         let time = clock::simulated_time().map_or_else(|| inner.began.elapsed(), |_| clock::elapsed());
         let line = format!("{:>11.6} {what}\n", time.as_secs_f64());
         inner.digest.update(line.as_bytes());
@@ -37,7 +34,7 @@ impl Trace {
 
     /// The digest so far, in hex.
     pub(crate) fn digest(&self) -> String {
-        lock(&self.0).digest.finalize().to_hex().to_string()
+        self.0.lock().digest.finalize().to_hex().to_string()
     }
 }
 

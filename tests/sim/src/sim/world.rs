@@ -10,7 +10,6 @@ use super::{
     gossip::{self, Gossip},
     host::{Host, join_data},
     invariants::{self, ClusterView, Invariant, Replica},
-    lock,
     node::Node,
     panics,
     planted::Planted,
@@ -222,7 +221,7 @@ impl World {
             self.trace.line(format_args!("{node} at {index} {}{leads}", digest.short()));
         }
         self.tally.steps += 1;
-        let oracle = lock(&self.client.oracle);
+        let oracle = self.client.oracle.lock();
         let view = ClusterView { replicas: &replicas, hosts: &self.hosts, oracle: &oracle };
         for invariant in &mut self.invariants {
             if let Err(what) = invariant.check(&view) {
@@ -233,7 +232,7 @@ impl World {
     }
 
     pub(crate) fn count(&mut self) -> Tally {
-        let oracle = lock(&self.client.oracle);
+        let oracle = self.client.oracle.lock();
         (self.tally.messages, self.tally.snapshots) = self.fabric.counts();
         self.tally.writes = oracle.writes;
         self.tally.refused = oracle.refused;

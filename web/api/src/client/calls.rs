@@ -19,7 +19,6 @@ use crate::{
 use reqwest::Method;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{fmt, str::FromStr};
-use waifud_common::mutex::lock;
 use waifud_model::{
     ids::TokenId,
     name::{NodeName, TemplateName, VmName},
@@ -114,7 +113,7 @@ impl Client {
             answer_timeout: Some(self.inner.config.answer_timeout),
         };
         let request = if self.unchecked { request.header(headers::UNCHECKED, true) } else { request };
-        let planned = self.planned.as_ref().and_then(|last| lock(last).clone());
+        let planned = self.planned.as_ref().and_then(|last| last.lock().clone());
         let request = planned.into_iter().fold(request, |request, last| request.header(headers::PLANNED, last));
         request.header(headers::IDEMPOTENCY_KEY, key)
     }

@@ -2,11 +2,8 @@
 
 use super::Client;
 use crate::{paths, vm::Vm};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
-use waifud_common::mutex::lock;
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc};
 use waifud_model::{ids::VmId, name::VmName};
 
 #[derive(Debug, Default)]
@@ -39,6 +36,6 @@ impl Client {
     }
 
     fn known(&self) -> Option<MutexGuard<'_, BTreeMap<VmName, VmId>>> {
-        Some(lock(&self.known_vms.as_ref()?.0))
+        Some(self.known_vms.as_ref()?.0.lock())
     }
 }

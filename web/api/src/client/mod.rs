@@ -63,10 +63,11 @@ pub use relay::{RelayBody, RelayRequest};
 pub use reqwest;
 pub use tls::trusting;
 
+use parking_lot::Mutex;
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicU64, AtomicUsize},
     },
     time::Duration,

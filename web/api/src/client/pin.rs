@@ -5,17 +5,14 @@
 
 use super::{ClientError, Endpoint, Refusal, error::plain};
 use crate::paths;
+use parking_lot::Mutex;
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
-use waifud_common::mutex::lock;
+use std::{sync::Arc, time::Duration};
 
 /// How long the endpoint may take: two round trips and a signature.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +41,7 @@ pub async fn presented(endpoint: &Endpoint) -> Result<Vec<Vec<u8>>, ClientError>
         .build()
         .map_err(|e| refused(plain(&e)))?;
     let met = http.get(format!("https://{host}:{port}{}", paths::HEALTHZ)).send().await;
-    let chain = std::mem::take(&mut *lock(&seen.chain));
+    let chain = std::mem::take(&mut *seen.chain.lock());
     match met {
         // The answer does not matter, because the certificates come first.
         Ok(_) => Ok(chain),
@@ -71,7 +68,7 @@ impl ServerCertVerifier for Seen {
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let chain = std::iter::once(own).chain(others).map(|certificate| certificate.to_vec()).collect();
-        *lock(&self.chain) = chain;
+        *self.chain.lock() = chain;
         Ok(ServerCertVerified::assertion())
     }
 

@@ -123,7 +123,7 @@ impl Client {
                     if let Some((last, value)) =
                         self.planned.as_ref().zip(response.headers().get(crate::headers::PLANNED))
                     {
-                        *waifud_common::mutex::lock(last) = value.to_str().ok().map(str::to_owned);
+                        *last.lock() = value.to_str().ok().map(str::to_owned);
                     }
                     return Ok(Ok((endpoint.clone(), response)));
                 }

@@ -5,11 +5,9 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, UnixListener},
@@ -39,11 +37,11 @@ impl<T> Clone for Seen<T> {
 
 impl<T: Clone> Seen<T> {
     pub(crate) fn push(&self, value: T) {
-        self.0.lock().unwrap().push(value);
+        self.0.lock().push(value);
     }
 
     pub(crate) fn all(&self) -> Vec<T> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 
@@ -76,7 +74,7 @@ impl Fake {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut request = vec![0; 64 << 10];
                 let read = stream.read(&mut request).await.unwrap();
-                kept.lock().unwrap().push(String::from_utf8_lossy(&request[..read]).into_owned());
+                kept.lock().push(String::from_utf8_lossy(&request[..read]).into_owned());
                 stream.write_all(b"HTTP/1.1 201 Cre").await.unwrap();
             }
         });

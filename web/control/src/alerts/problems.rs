@@ -17,7 +17,6 @@ use std::{
     time::Duration,
 };
 use waifud_api::{backup::BackupStatus, problem::ProblemCode, time::Time};
-use waifud_common::mutex::lock;
 use waifud_consensus::{Role, Status};
 use waifud_model::{
     alert::{Alert, Judge},
@@ -86,7 +85,7 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
         ProblemCode::InUse => (*vm, Outlook::StillRuns(problem.detail.clone())),
         _ => (*vm, Outlook::Down { why: problem.detail.clone(), remedy: problem.remedy.clone() }),
     };
-    let outlooks = lock(&control.stuck_failovers).iter().map(outlook).collect();
+    let outlooks = control.stuck_failovers.lock().iter().map(outlook).collect();
     let names = Vec::from_iter(nodes.iter().map(|node| node.name.to_string()));
     let cluster = format!("From the cluster of {}.", losses::listed(&names, 3));
     let (problems, unknown) = Default::default();

@@ -18,7 +18,6 @@ use std::{
 };
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::mutex::lock;
 use waifud_consensus::Role;
 use waifud_model::{
     failover::{FailoverPolicy, FenceRights, NODES_MIN},
@@ -87,7 +86,7 @@ pub async fn maintain(control: Control) {
             // This node may be the one that is cut off or frozen, so it needs some time afterwards to hear the others again.
             let lately = control.clock.now().0.saturating_sub(LOST_AFTER.as_millis() as u64 / 2);
             watched_since = watched_since.max(Timestamp(lately));
-            lock(&control.stuck_failovers).clear();
+            control.stuck_failovers.lock().clear();
             return Ok(Next::Interval);
         }
         let silences = Silences {
@@ -106,10 +105,10 @@ pub async fn maintain(control: Control) {
         }
         let due = due_vms(&control, silences.clone()).await?;
         found_none = if due.is_empty() { inputs } else { None };
-        lock(&control.stuck_failovers).retain(|id, _| due.iter().any(|vm| vm.id == *id));
+        control.stuck_failovers.lock().retain(|id, _| due.iter().any(|vm| vm.id == *id));
         for vm in &due {
             match try_to_fail_over(&control, vm, &silences).await {
-                Ok(()) => drop(lock(&control.stuck_failovers).remove(&vm.id)),
+                Ok(()) => drop(control.stuck_failovers.lock().remove(&vm.id)),
                 Err(error) => note_stuck(&control, vm, &error),
             }
         }
@@ -154,7 +153,7 @@ fn note_stuck(control: &Control, vm: &Vm, error: &ControlError) {
         problem.remedy = None;
     }
     let why = problem.detail.clone();
-    if lock(&control.stuck_failovers).insert(vm.id, problem).is_none_or(|last| last.detail != why) {
+    if control.stuck_failovers.lock().insert(vm.id, problem).is_none_or(|last| last.detail != why) {
         tracing::warn!(vm = %vm.id, name = %vm.name, why, "a VM of a silent node does not fail over");
     }
 }
@@ -163,7 +162,7 @@ fn note_stuck(control: &Control, vm: &Vm, error: &ControlError) {
 pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Finding>, ControlError> {
     let mut found = Vec::new();
     // Asking Ceph again could take longer than the doctor waits for this node.
-    let (stuck, observed) = (lock(&control.stuck_failovers).clone(), control.observed());
+    let (stuck, observed) = (control.stuck_failovers.lock().clone(), control.observed());
     for (id, problem) in stuck {
         let Some(vm) = control.consensus.read(move |view| view.vm(id)).await? else { continue };
         let state = if observed.alive(vm.node).is_some() { "cannot run it" } else { "is silent" };

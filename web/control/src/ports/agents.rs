@@ -3,6 +3,7 @@
 //! It only works for VMs that this node owns. Whether a guest has an agent, and what the agent may do, is decided
 //! inside the guest.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::{fmt, io};
@@ -10,7 +11,6 @@ use waifud_api::{
     agent::{ExecOutput, ExecRequest, GuestAgent},
     problem::{Problem, ProblemCode},
 };
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, name::VmName};
 
 #[async_trait]

@@ -1,9 +1,9 @@
 //! The port to this node's part in backups.
 
 use super::Upload;
+use async_trait::async_trait;
 use std::fmt;
 use waifud_api::backup::{BackupEntry, BackupFileQuery};
-use waifud_macros::async_trait;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,

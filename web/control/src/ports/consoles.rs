@@ -3,6 +3,7 @@
 //! It only works for VMs that this node owns. If an output channel ends, the node is about to stop, and the viewer
 //! should reconnect.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::{fmt, io};
@@ -11,7 +12,6 @@ use tokio::{
     sync::mpsc,
 };
 use waifud_api::console::{FromConsole, LogsQuery, Replay, ToConsole};
-use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, name::VmName};
 
 /// The serial ports, screens and logs of this node's guests.

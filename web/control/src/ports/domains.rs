@@ -1,9 +1,9 @@
 //! The port to the libvirt domains of this node that are no VMs.
 
 use super::StorageError;
+use async_trait::async_trait;
 use std::fmt;
 use waifud_api::domain::Domain;
-use waifud_macros::async_trait;
 use waifud_model::{
     node::Node,
     vm::{Vm, VmSpec},

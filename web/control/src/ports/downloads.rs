@@ -1,9 +1,9 @@
 //! The port to web servers with images, and to the downloads of other nodes.
 
 use super::{ImportError, Imported};
+use async_trait::async_trait;
 use std::fmt;
 use tokio::sync::watch;
-use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, TaskId},
     template::{Progress, RemoteFile, RemoteHead, Validator},

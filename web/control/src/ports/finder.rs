@@ -2,8 +2,8 @@
 //!
 //! The node that runs this API adds it to the router as an extension; nothing else in this crate needs it.
 
+use async_trait::async_trait;
 use std::{fmt, net::SocketAddr};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// Looks for members of the cluster where a person says they are.

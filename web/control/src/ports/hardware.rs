@@ -1,11 +1,11 @@
 //! The port to the devices, the time zones and the sockets of this node's machine.
 
+use async_trait::async_trait;
 use std::fmt;
 use waifud_api::{
     device::{DeviceChoice, FoundDevice},
     problem::ProblemCode,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     forward::Forward,
     hardware::TimeZone,

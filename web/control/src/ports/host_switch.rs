@@ -1,7 +1,7 @@
 //! The port that reboots this machine or powers it off.
 
+use async_trait::async_trait;
 use std::fmt;
-use waifud_macros::async_trait;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {

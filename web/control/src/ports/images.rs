@@ -1,10 +1,10 @@
 //! The port to this node's image store.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use std::{collections::BTreeSet, fmt, io};
 use waifud_api::vm::Fetching;
-use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
     digest::{Blake3, Sha256, Sha512},

@@ -20,6 +20,7 @@ mod observer;
 mod storage;
 
 pub use agents::{AgentError, GuestAgents, NewFile};
+use async_trait::async_trait;
 pub use backups::{Backups, BackupsError, WantedRepository};
 pub use ca_generator::{CaGenerator, GenerateCaError};
 pub use consoles::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
@@ -43,7 +44,6 @@ use waifud_api::{
     vm::{LastError, PendingChange},
 };
 pub use waifud_common::clock::Clock;
-use waifud_macros::async_trait;
 use waifud_model::{
     hardware::DataDisk,
     ids::{TokenId, VmId},

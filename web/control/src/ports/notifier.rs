@@ -1,8 +1,8 @@
 //! The port through which people are notified of alerts.
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use waifud_macros::async_trait;
 use waifud_model::alert::AlertChange;
 
 /// A message for people.

@@ -1,6 +1,7 @@
 //! The port to the snapshots and jobs of this node's VMs.
 
 use super::Upload;
+use async_trait::async_trait;
 use futures::stream::BoxStream;
 use std::{collections::BTreeMap, fmt, io};
 use waifud_api::{
@@ -8,7 +9,6 @@ use waifud_api::{
     import::DiskFile,
     snapshot::{Snapshot, VmDisks},
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     command::Actor,
     failover::FenceRights,

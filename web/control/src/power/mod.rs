@@ -47,7 +47,7 @@ impl Power {
             return;
         }
         let (dir, note, name) = (self.dir.clone(), new.clone(), side_files::SHUTDOWN.name());
-        let stored = waifud_tasks::spawn_blocking(move || match note {
+        let stored = tokio::task::spawn_blocking(move || match note {
             Some(note) => write_json(&dir, name, &note),
             None => files::remove(&dir.join(name)).map(drop),
         });

@@ -241,14 +241,14 @@ async fn stop_guests(control: &Control, note: &Shutdown, passed: Duration) -> Re
 mod tests {
     use super::{Switch::*, *};
     use crate::ports::HostSwitch;
-    use std::sync::{Arc, Mutex};
-    use waifud_common::mutex::lock;
+    use parking_lot::Mutex;
+    use std::sync::Arc;
 
     /// Notes the commands. The usual one has this result, or hangs.
     #[derive(Debug)]
     struct Host(Option<Result<(), String>>, Mutex<Vec<Switch>>);
 
-    #[waifud_macros::async_trait]
+    #[async_trait::async_trait]
     impl HostSwitch for Host {
         fn boot(&self) -> String {
             String::new()
@@ -263,7 +263,7 @@ mod tests {
         }
 
         async fn switch(&self, switch: Switch) -> Result<(), String> {
-            lock(&self.1).push(switch);
+            self.1.lock().push(switch);
             match &self.0 {
                 _ if switch == ForceOff => Ok(()),
                 Some(result) => result.clone(),
@@ -284,7 +284,7 @@ mod tests {
         for left in seconds {
             let _ = tries.make(&power, Duration::from_secs(*left)).await;
         }
-        lock(&host.1).clone()
+        host.1.lock().clone()
     }
 
     #[tokio::test(start_paused = true)]

@@ -269,7 +269,7 @@ impl Drop for ClaimGuard {
         if !self.has_ended {
             let control = self.control.clone();
             let id = self.id;
-            waifud_tasks::spawn(async move {
+            tokio::spawn(async move {
                 if let Err(failure) = release(&control, id).await {
                     tracing::info!(%id, %failure, "could not release a download; a node will take it over");
                 }

@@ -15,7 +15,6 @@ use waifud_api::{
     template as wire,
     template::Refreshed,
 };
-use waifud_common::mutex::lock;
 use waifud_model::{
     name::TemplateName,
     reject::Reject,
@@ -40,7 +39,7 @@ pub async fn run(control: &Control, author: &Author, template: TemplateName) -> 
             view::template_version(&control.consensus, &control.observed(), &before).await?,
         ),
     };
-    lock(&control.upstreams.failures).remove(&template);
+    control.upstreams.failures.lock().remove(&template);
     Ok(done.map(|newest| Refreshed { changed: newest.version != before.version, newest }))
 }
 
@@ -53,7 +52,7 @@ pub async fn findings(control: &Control) -> Vec<Finding> {
         let means = "this node cannot add or refresh templates from the catalog";
         found.push(Finding::warning(Check::Other, error.to_string(), means, "correct the file; it needs no restart"));
     }
-    found.extend(lock(&control.upstreams.failures).iter().map(|(name, why)| {
+    found.extend(control.upstreams.failures.lock().iter().map(|(name, why)| {
         let remedy = format!("waifuctl template refresh {name}, or waifuctl template set {name} --auto-refresh no");
         Finding::warning(
             Check::Other,
@@ -73,7 +72,7 @@ async fn add_changed(
 ) -> Result<Option<Done<wire::TemplateVersion>>, ControlError> {
     let upstream = updated(control, last.upstream.clone()).await?;
     let touched =
-        lock(&control.upstreams.touched).get(template).filter(|touched| touched.sha256 == last.sha256).cloned();
+        control.upstreams.touched.lock().get(template).filter(|touched| touched.sha256 == last.sha256).cloned();
     let Some(file) = locate::changed(control, &upstream.location, touched.as_ref().or(Some(&last))).await? else {
         return Ok(None);
     };
@@ -94,7 +93,7 @@ async fn add_changed(
         if new.image.sha256 == last.sha256 {
             control.images.release(new.image.image).await;
             let RemoteFile { url, validator, .. } = job.file.clone();
-            lock(&control.upstreams.touched).insert(template.clone(), Followed { upstream, url, validator, ..last });
+            control.upstreams.touched.lock().insert(template.clone(), Followed { upstream, url, validator, ..last });
             return Ok(None);
         }
         let done =

@@ -5,7 +5,6 @@ use super::refresh;
 use crate::{Control, error::ControlError, ports::draw, propose::Author};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
-use waifud_common::mutex::lock;
 use waifud_model::{command::Command, name::TemplateName, template::TemplateCommand};
 use waifud_tasks::Next;
 
@@ -22,7 +21,7 @@ pub(super) async fn run(control: Control) {
         if control.consensus.status().borrow().leader == Some(control.node) {
             round(&control, &mut due).await?;
         } else {
-            lock(&control.upstreams.failures).clear();
+            control.upstreams.failures.lock().clear();
         }
         Ok(Next::After(jittered(&control, interval)))
     })
@@ -46,7 +45,7 @@ async fn round(control: &Control, due: &mut BTreeMap<TemplateName, Instant>) -> 
             due.insert(template, Instant::now() + jittered(control, control.upstreams.every));
         }
     }
-    *lock(&control.upstreams.failures) = failures;
+    *control.upstreams.failures.lock() = failures;
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! This node's settings for the catalog and for refreshes, and what it remembers of them.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use waifud_model::{name::TemplateName, template::Followed};
 
 /// A node's settings for the catalog and for refreshes, and what it remembers of them.

@@ -12,8 +12,9 @@ use jsonwebtoken::{
     Algorithm, EncodingKey, crypto,
     jwk::{CommonParameters, Jwk},
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::{net::TcpListener, task::JoinHandle};
 
 fn encoded(bytes: impl AsRef<[u8]>) -> String {
@@ -75,9 +76,9 @@ impl Provider {
             if !form.contains("&code=good&") {
                 return (StatusCode::BAD_REQUEST, Json(json!({ "error": "invalid_grant" })));
             }
-            (StatusCode::OK, Json(json!({ "id_token": answers.lock().unwrap().id_token, "access_token": "a" })))
+            (StatusCode::OK, Json(json!({ "id_token": answers.lock().id_token, "access_token": "a" })))
         };
-        let userinfo = async |State(answers): Shared| match answers.lock().unwrap().userinfo.clone() {
+        let userinfo = async |State(answers): Shared| match answers.lock().userinfo.clone() {
             Value::String(signed) => ([("content-type", "application/jwt")], signed).into_response(),
             claims => Json(claims).into_response(),
         };
@@ -88,7 +89,7 @@ impl Provider {
         let answers = Arc::new(Mutex::new(Answers { keys: key.public(), ..Answers::default() }));
         let router = Router::new()
             .route("/.well-known/openid-configuration", get(async move || Json(configuration)))
-            .route("/keys", get(async |State(answers): Shared| Json(answers.lock().unwrap().keys.clone())))
+            .route("/keys", get(async |State(answers): Shared| Json(answers.lock().keys.clone())))
             .route("/me", get(userinfo))
             .route("/auth", get(page))
             .route("/token", post(token))

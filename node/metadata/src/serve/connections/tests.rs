@@ -8,10 +8,11 @@ use crate::{
         tests::guest::{Guest, Wire},
     },
 };
+use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,
     net::{Ipv4Addr, SocketAddrV4},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -36,7 +37,7 @@ async fn only_answers_to_put_stay_in_the_guest() {
     let seen = hops.clone();
     tokio::spawn(async move {
         while let Some(packet) = from_stack.recv().await {
-            seen.lock().unwrap().extend(hop_limit_of_data(&packet));
+            seen.lock().extend(hop_limit_of_data(&packet));
             to_wire.send(packet).await.unwrap();
         }
     });
@@ -53,6 +54,6 @@ async fn only_answers_to_put_stay_in_the_guest() {
         let mut answer = String::new();
         flow.read_to_string(&mut answer).await.unwrap();
         assert!(answer.contains(" 200 OK\r\n") && answer.ends_with("# of 2\n"), "{answer}");
-        assert_eq!(std::mem::take(&mut *hops.lock().unwrap()), BTreeSet::from([expected]), "{request}");
+        assert_eq!(std::mem::take(&mut *hops.lock()), BTreeSet::from([expected]), "{request}");
     }
 }

@@ -50,7 +50,7 @@ async fn report_may_be_repeated_for_current_instance_only() {
     }
     let uuid = instance(3, 2, Imds::Any).openstack_uuid();
     assert_eq!(post(&service, 3, &[FORM_TYPE], format!("instance_id={uuid}")).await, 204);
-    assert_eq!(*guests.done.lock().unwrap(), [completed(2, 2), completed(2, 2), completed(3, 2)]);
+    assert_eq!(*guests.done.lock(), [completed(2, 2), completed(2, 2), completed(3, 2)]);
 
     for (guest, form, expected) in [(2, form(2, 1), 409), (2, form(3, 2), 409), (99, form(2, 2), 404)] {
         assert_eq!(post(&service, guest, &[FORM_TYPE], form).await, expected);
@@ -58,7 +58,7 @@ async fn report_may_be_repeated_for_current_instance_only() {
     guests.deaf.store(true, Ordering::Relaxed);
     let answer = ask_with(&service, 2, "POST", PATH, &[FORM_TYPE], form(2, 2).into()).await;
     assert_eq!((answer.status.as_u16(), &answer.headers["retry-after"]), (503, &"2".parse().unwrap()));
-    assert_eq!(guests.done.lock().unwrap().len(), 3);
+    assert_eq!(guests.done.lock().len(), 3);
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn invalid_forms_are_rejected() {
     // A guest that requires tokens also requires one here.
     let strict = service(&guests);
     assert_eq!(post(&strict, 4, &[FORM_TYPE], form(4, 1)).await, 401);
-    assert!(guests.done.lock().unwrap().is_empty());
+    assert!(guests.done.lock().is_empty());
     let token = token(&strict, 4).await;
     assert_eq!(post(&strict, 4, &[FORM_TYPE, ("X-aws-ec2-metadata-token", &token)], form(4, 1)).await, 204);
     assert_eq!(ask_with(&strict, 2, "GET", PATH, &[], Body::empty()).await.status.as_u16(), 404, "not a document");

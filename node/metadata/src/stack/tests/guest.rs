@@ -2,6 +2,7 @@
 //!
 //! It uses only smoltcp and tokio, so that the benchmark can include it too.
 
+use parking_lot::Mutex;
 use smoltcp::{
     iface::{Config, Interface, SocketHandle, SocketSet},
     phy::{self, DeviceCapabilities, Medium},
@@ -14,7 +15,7 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddrV4},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -38,7 +39,7 @@ impl Wire {
         tokio::spawn(async move {
             while let Some(packet) = from_stack.recv().await {
                 let to = Ipv4Addr::from(<[u8; 4]>::try_from(&packet[16..20]).unwrap());
-                let end = ends.lock().unwrap().get(&to).cloned();
+                let end = ends.lock().get(&to).cloned();
                 if let Some(end) = end {
                     let _ = end.send(packet).await;
                 }
@@ -50,7 +51,7 @@ impl Wire {
     /// The packets that are sent to this address from now on.
     pub(crate) fn attach(&self, address: Ipv4Addr) -> mpsc::Receiver<Vec<u8>> {
         let (tx, rx) = mpsc::channel(1024);
-        self.ends.lock().unwrap().insert(address, tx);
+        self.ends.lock().insert(address, tx);
         rx
     }
 }
@@ -135,7 +136,7 @@ impl Guest {
             loop {
                 let (outgoing, delay) = {
                     let now = Instant::from_micros(started.elapsed().as_micros() as i64);
-                    let mut inner = inner.lock().unwrap();
+                    let mut inner = inner.lock();
                     let Inner { interface, phy, sockets, gone } = &mut *inner;
                     interface.poll(now, phy, sockets);
                     gone.retain(|handle| {
@@ -158,7 +159,7 @@ impl Guest {
                         if taken == 0 {
                             return;
                         }
-                        inner.lock().unwrap().phy.incoming.extend(batch.drain(..));
+                        inner.lock().phy.incoming.extend(batch.drain(..));
                     }
                     () = rang.notified() => {}
                     () = tokio::time::sleep(Duration::from_micros(delay)) => {}
@@ -173,7 +174,7 @@ impl Guest {
         let mut socket = tcp::Socket::new(buffer(), buffer());
         socket.set_nagle_enabled(false);
         let handle = {
-            let mut inner = self.inner.lock().unwrap();
+            let mut inner = self.inner.lock();
             let to = (IpAddress::Ipv4(*to.ip()), to.port());
             socket.connect(inner.interface.context(), to, port).map_err(io::Error::other)?;
             inner.sockets.add(socket)
@@ -210,7 +211,7 @@ pub(crate) struct Flow {
 
 impl Flow {
     fn with<R>(&self, act: impl FnOnce(&mut tcp::Socket<'static>) -> R) -> R {
-        let result = act(self.guest.inner.lock().unwrap().sockets.get_mut(self.handle));
+        let result = act(self.guest.inner.lock().sockets.get_mut(self.handle));
         self.guest.rang.notify_one();
         result
     }
@@ -256,6 +257,6 @@ impl AsyncWrite for Flow {
 impl Drop for Flow {
     fn drop(&mut self) {
         self.with(tcp::Socket::close);
-        self.guest.inner.lock().unwrap().gone.push(self.handle);
+        self.guest.inner.lock().gone.push(self.handle);
     }
 }

@@ -155,7 +155,7 @@ impl NodeDisks {
         let proposer = Arc::clone(&self.unused_disks.storage.jobs().await?.proposer);
         let key = format!("erased/{}", rand::random::<u64>());
         let command = Command::Storage(StorageCommand::ReportErased(erasure));
-        waifud_tasks::spawn(async move {
+        tokio::spawn(async move {
             while let Err(ProposeFailure::NotNow(_)) = proposer.propose(&key, command.clone()).await {
                 sleep(CHECK_INTERVAL).await;
             }

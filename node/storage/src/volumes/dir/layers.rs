@@ -12,7 +12,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use tempfile::NamedTempFile;
-use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, template::ImageFormat};
 
 impl DirPool {
@@ -124,7 +123,7 @@ impl DirPool {
         failed: &[Merge],
         mut avoided: BTreeSet<PathBuf>,
     ) -> Result<Option<(PathBuf, PathBuf)>> {
-        lock(&self.committed).remove(&vm);
+        self.committed.lock().remove(&vm);
         avoided.extend(failed.iter().flat_map(|merge| [merge.top.clone(), merge.base.clone()]));
         on_thread(&self.files(vm), move |files| {
             files.collect_garbage()?;
@@ -153,7 +152,7 @@ impl DirPool {
             for child in tree.children(top).into_iter().filter(|child| !is_open(child)) {
                 self.tool.rebase(vm, &files.path(child), &files.path(base)).await?;
             }
-            let copied = lock(&self.committed).extract_if(vm..=vm, |_, (file, _)| *file == files.path(top)).next();
+            let copied = self.committed.lock().extract_if(vm..=vm, |_, (file, _)| *file == files.path(top)).next();
             let [top, base] = [top, base].map(str::to_owned);
             on_thread(&files, move |files| {
                 let _closed = files.lock_closed(&top)?;

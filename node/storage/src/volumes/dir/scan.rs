@@ -5,14 +5,13 @@ use crate::{
     images::Dependents,
     volumes::work::{Result, names_in},
 };
-use std::{fs, path::Path, sync::PoisonError};
-use waifud_common::mutex::lock;
+use std::{fs, path::Path};
 
 impl DirPool {
     /// The images that this node's files depend on. No file gets or loses a name meanwhile.
     pub(in crate::volumes) fn dependents(&self) -> Dependents {
-        let _alone = self.naming.write().unwrap_or_else(PoisonError::into_inner);
-        let share = lock(&self.share).clone();
+        let _alone = self.naming.write();
+        let share = self.share.lock().clone();
         let id = |dir: &Path| fs::read(dir.join(ID)).ok();
         Dependents::below(&self.dir, |path| {
             let vm = path.file_name().and_then(|name| vm_files::owner(name.to_str()?));

@@ -17,6 +17,7 @@ use crate::volumes::{
     pool::Item,
     work::{Result, crash_point, names_in, unique, unlink},
 };
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rustix::{
     fs::{FlockOperation, fcntl_lock},
     io::Errno,
@@ -26,13 +27,10 @@ use std::{
     io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
+    sync::Arc,
 };
 use tempfile::NamedTempFile;
-use waifud_common::{
-    files::{self, UNFINISHED},
-    mutex::lock,
-};
+use waifud_common::files::{self, UNFINISHED};
 use waifud_model::{
     ids::{SnapshotId, VmId},
     side_files,
@@ -86,7 +84,7 @@ impl VmFiles {
 
     fn begin_naming(&self) -> Result<RwLockReadGuard<'_, ()>> {
         crash_point(self.vm)?;
-        self.check_own().map(|()| self.naming.read().unwrap_or_else(PoisonError::into_inner))
+        self.check_own().map(|()| self.naming.read())
     }
 
     fn names(&self) -> Result<Vec<String>> {
@@ -98,7 +96,7 @@ impl VmFiles {
     }
 
     pub(super) fn tree(&self) -> Result<Tree> {
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         self.load(&self.names()?)
     }
 
@@ -126,7 +124,7 @@ impl VmFiles {
 
     /// Changes the tree durably.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Tree) -> Result<T>) -> Result<T> {
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         let before = self.compare_stamps(self.load(&self.names()?)?);
         let mut tree = before.clone();
         let result = change(&mut tree)?;
@@ -200,7 +198,7 @@ impl VmFiles {
 
     /// Deletes all files. The disks and the tree go last, so that an interrupted deletion is noticed.
     pub(super) fn remove_all(&self) -> Result<()> {
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         let mut names = self.names()?;
         let disks = self.closed_disks(&names)?;
         names.sort_by_key(|name| (name.ends_with(TREE), disks.contains(name)));

@@ -16,16 +16,11 @@ use crate::{
         work::{Result, on_thread},
     },
 };
-use std::{
-    collections::BTreeSet,
-    fmt::Debug,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, fmt::Debug, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
-use waifud_common::{causes::chain, mutex::lock};
-use waifud_macros::async_trait;
+use waifud_common::causes::chain;
 use waifud_model::{
     ids::{ClusterId, NodeId, VmId},
     name::{NodeName, PoolName},
@@ -115,9 +110,9 @@ impl WatchedPool {
     /// `is_known`: whether this node has noted the pool's id.
     pub(super) async fn claim(&self, found: &Examined, is_known: bool) -> Result<Sharing> {
         let Some(claim) = &self.claim else { return Ok(Sharing::Alone) };
-        let last = lock(&claim.decided).take().filter(|(at, mark, _)| *mark == found.mark && at.elapsed() < HOLDS_FOR);
+        let last = claim.decided.lock().take().filter(|(at, mark, _)| *mark == found.mark && at.elapsed() < HOLDS_FOR);
         if let Some((.., sharing)) = last.clone() {
-            *lock(&claim.decided) = last;
+            *claim.decided.lock() = last;
             return Ok(sharing);
         }
         let Some(marked) = marks::parse(&found.mark) else { return Ok(Sharing::Foreign(self.refuse(claim, &[]))) };
@@ -143,7 +138,7 @@ impl WatchedPool {
             written => written.map(|()| mark)?,
         };
         let sharing = if others.is_empty() { Sharing::Alone } else { Sharing::Shared(self.warn(claim, &others)) };
-        *lock(&claim.decided) = Some((Instant::now(), mark, sharing.clone()));
+        *claim.decided.lock() = Some((Instant::now(), mark, sharing.clone()));
         Ok(sharing)
     }
 
@@ -212,10 +207,10 @@ impl WatchedPool {
         let Some(share) = self.pool.directory().map(|dir| Arc::clone(&dir.share)) else { return Ok(()) };
         let note = claim.share_note();
         if others.is_empty() {
-            *lock(&share) = Share::All;
+            *share.lock() = Share::All;
             return on_thread(&self.records, move |records| records.set(&note, None)).await;
         }
-        if matches!(*lock(&share), Share::Only(_)) {
+        if matches!(*share.lock(), Share::Only(_)) {
             return Ok(());
         }
         let mut own = claim.own_vms(others).await?;
@@ -235,7 +230,7 @@ impl WatchedPool {
             }
             // Earlier versions have noted all disks that they found there.
             records.forget_places_in(&pool, |vm| !own.contains(&vm))?;
-            *lock(&share) = Share::Only(own);
+            *share.lock() = Share::Only(own);
             Ok(())
         };
         on_thread(&self.records, limit).await
@@ -244,12 +239,12 @@ impl WatchedPool {
     /// Adds a VM to this node's share of a directory, before it gets a file there.
     pub(super) async fn admit(&self, vm: VmId) -> Result<()> {
         let Some((claim, dir)) = self.claim.as_ref().zip(self.pool.directory()) else { return Ok(()) };
-        if lock(&dir.share).has(vm) {
+        if dir.share.lock().has(vm) {
             return Ok(());
         }
         let note = claim.share_note();
         on_thread(&(self.records.clone(), Arc::clone(&dir.share)), move |(records, share)| {
-            if let Share::Only(own) = &mut *lock(share) {
+            if let Share::Only(own) = &mut *share.lock() {
                 records.set_json(&note, &BTreeSet::from_iter(own.iter().chain([&vm])))?;
                 own.insert(vm);
             }
@@ -272,9 +267,9 @@ impl WatchedPool {
 
     /// Keeps this node out of a pool, and returns the reason. Without users, its mark is damaged.
     fn refuse(&self, claim: &Claim, users: &[User]) -> String {
-        *lock(&claim.decided) = None;
+        *claim.decided.lock() = None;
         if let Some(dir) = self.pool.directory() {
-            *lock(&dir.share) = Share::Nothing;
+            *dir.share.lock() = Share::Nothing;
         }
         let applicant @ Applicant { me, .. } = &claim.applicant;
         let has_twin = users.iter().any(|user| applicant.has_place_of(user));

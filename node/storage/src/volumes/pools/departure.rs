@@ -21,7 +21,6 @@ use std::{
 };
 use waifud_common::{
     clock::{Clock as _, SystemClock},
-    mutex::lock,
     side_file::write_json,
 };
 use waifud_model::{
@@ -157,7 +156,7 @@ impl Pools {
 
     pub async fn departures(&self) -> Result<Vec<Departure>> {
         let mut all = on_thread(&self.dir, |dir| departures_in(dir)).await?;
-        all.retain(|departure| lock(&self.default.share).has(departure.vm));
+        all.retain(|departure| self.default.share.lock().has(departure.vm));
         Ok(all)
     }
 
@@ -173,7 +172,7 @@ impl Pools {
         }
         for id in ids {
             let disks = self.in_copy(id).await?;
-            if let Some(disk) = disks.iter().find(|disk| lock(&self.default.share).has(disk.vm)) {
+            if let Some(disk) = disks.iter().find(|disk| self.default.share.lock().has(disk.vm)) {
                 self.note_departure(id, (disk.vm, disk.vm.into()), true).await?;
             }
         }

@@ -10,13 +10,13 @@ use crate::volumes::{
     share::Share,
     work::{Result, on_thread, unlink},
 };
+use async_trait::async_trait;
 use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
-use waifud_common::{files, mutex::lock};
-use waifud_macros::async_trait;
+use waifud_common::files;
 use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, template::ImageFormat, vm::Vm};
 
 /// Disks are whole sectors.
@@ -53,7 +53,7 @@ impl Pools {
     }
 
     pub(super) async fn remove_seed(&self, vm: VmId) -> Result<()> {
-        if *lock(&self.default.share) == Share::Nothing {
+        if *self.default.share.lock() == Share::Nothing {
             return Ok(());
         }
         on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await

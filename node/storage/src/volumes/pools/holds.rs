@@ -4,14 +4,14 @@
 
 use super::{Departure, PoolStatus, Pools};
 use crate::volumes::{VolumeError, work::Result};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
-use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, name::PoolName, size::ByteSize};
 
 /// ZFS and XFS free space some time after a deletion.
@@ -36,7 +36,7 @@ pub(super) struct Holds {
 
 impl Pools {
     fn holds(&self) -> Vec<Arc<Hold>> {
-        let mut all = lock(&self.holds.all);
+        let mut all = self.holds.all.lock();
         all.retain(|hold| hold.strong_count() > 0);
         all.iter().filter_map(Weak::upgrade).collect()
     }
@@ -114,7 +114,7 @@ impl Pools {
             }
         }
         let hold = Arc::new(Hold { vm, needed, images });
-        lock(&self.holds.all).push(Arc::downgrade(&hold));
+        self.holds.all.lock().push(Arc::downgrade(&hold));
         Ok(hold)
     }
 

@@ -170,7 +170,7 @@ impl Pools {
             }
             created.push(&disk.which);
             // Deleting a large file takes seconds.
-            waifud_tasks::spawn_blocking(move || drop(file)).await.ok();
+            tokio::task::spawn_blocking(move || drop(file)).await.ok();
         }
         // Until their VM is recorded, the disks are listed as unclaimed, and a user may have deleted one.
         let mut located = self.locate(vm).await?;

@@ -16,7 +16,7 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, timeout_at},
 };
-use waifud_common::{causes::chain, mutex::lock};
+use waifud_common::causes::chain;
 use waifud_model::{
     name::PoolName,
     size::ByteSize,
@@ -96,7 +96,7 @@ pub(super) struct WatchedPool {
     pub(super) claim: Option<Claim>,
     looks: Mutex<Looks>,
     /// Since when the pool is being examined. The lock above is held meanwhile.
-    asked_at: std::sync::Mutex<Option<Instant>>,
+    asked_at: parking_lot::Mutex<Option<Instant>>,
     was_examined: OnceCell<PoolStatus>,
 }
 
@@ -120,7 +120,7 @@ impl WatchedPool {
 
     /// Its status if it has not answered for a while, without waiting for it. Ceph has a judgement of its own.
     pub(super) fn hanging(&self) -> Option<PoolStatus> {
-        let is_late = lock(&self.asked_at).is_some_and(|at| at.elapsed() >= HANGS_AFTER);
+        let is_late = self.asked_at.lock().is_some_and(|at| at.elapsed() >= HANGS_AFTER);
         (is_late && self.pool.shared().is_none()).then(|| self.silent())
     }
 
@@ -141,13 +141,13 @@ impl WatchedPool {
         };
         let this = Arc::clone(self);
         let reading = async move {
-            *lock(&this.asked_at) = Some(Instant::now());
+            *this.asked_at.lock() = Some(Instant::now());
             let status = this.read_status(before).await;
-            *lock(&this.asked_at) = None;
+            *this.asked_at.lock() = None;
             status.unwrap_or_else(|error| this.unavailable(chain(&error)))
         };
         let Looks { last, running } = &mut *looks;
-        let (began, task) = running.get_or_insert_with(|| (Instant::now(), waifud_tasks::spawn(reading)));
+        let (began, task) = running.get_or_insert_with(|| (Instant::now(), tokio::spawn(reading)));
         let began = *began;
         // Nothing waits for a look at Ceph, which would hold up the VMs of all pools whenever it hangs.
         if let Some((_, status)) = last.as_ref().filter(|_| self.pool.shared().is_some() && !task.is_finished()) {

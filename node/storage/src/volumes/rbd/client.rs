@@ -1,6 +1,7 @@
 //! Runs Ceph's programs. Its library is not linked, so that nodes without Ceph need none of it.
 
 use crate::volumes::{VolumeError, work::Result};
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
     fmt::Debug,
@@ -9,7 +10,6 @@ use std::{
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt as _, process::Command, sync::Semaphore, time::timeout};
-use waifud_macros::async_trait;
 
 /// Without these, the programs wait for ever while Ceph hangs. A guest's QEMU must not get them: it has to wait.
 const DEADLINES: [&str; 3] = ["--client-mount-timeout=10", "--rados-mon-op-timeout=10", "--rados-osd-op-timeout=10"];

@@ -7,20 +7,18 @@ use super::{
     names::{Image, Shelf},
 };
 use crate::volumes::work::Result;
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::sleep;
-use waifud_common::{
-    clock::{Clock as _, SystemClock},
-    mutex::lock,
-};
-use waifud_macros::async_trait;
+use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::{ids::NodeId, time::Timestamp};
 
 /// Ceph's name for the pool.
@@ -66,27 +64,28 @@ impl FakeCeph {
 
     /// A node would import it with QEMU.
     pub fn add_template(&self, file: String) {
-        lock(&self.state)
+        self.state
+            .lock()
             .images
             .insert(Image::new(Shelf::Template, file, 0, NodeId::from_random(u64::MAX)).to_string(), 0);
     }
 
     pub fn cut(&self) {
-        lock(&self.state).cut.insert(self.host, SystemClock.now());
+        self.state.lock().cut.insert(self.host, SystemClock.now());
     }
 
     pub fn reconnect(&self) {
-        lock(&self.state).cut.remove(&self.host);
+        self.state.lock().cut.remove(&self.host);
     }
 
     /// Plants a bug: a host learns only of its own watchers.
     pub fn hide_watchers(&self) {
-        lock(&self.state).hides_watchers = true;
+        self.state.lock().hides_watchers = true;
     }
 
     /// Opens an image as a guest does. The result survives a rename.
     pub fn open(&self, remote: &Remote) -> io::Result<OpenImage> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.cut.contains_key(&self.host) {
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -112,14 +111,14 @@ pub struct OpenImage {
 
 impl OpenImage {
     pub fn can_write(&self) -> bool {
-        let state = lock(&self.ceph.state);
+        let state = self.ceph.state.lock();
         !state.cut.contains_key(&self.ceph.host) && !state.blocklist.contains(&self.address.to_string())
     }
 }
 
 impl Drop for OpenImage {
     fn drop(&mut self) {
-        let mut state = lock(&self.ceph.state);
+        let mut state = self.ceph.state.lock();
         state.watches[self.address].ends = Some(state.lapses_at(self.ceph.host).unwrap_or_default());
     }
 }
@@ -195,12 +194,12 @@ impl State {
 impl Client for FakeCeph {
     async fn run(&self, command: &[&str], input: &[u8]) -> Result<Vec<u8>> {
         sleep(COMMAND_TAKES).await;
-        if lock(&self.state).cut.contains_key(&self.host) {
+        if self.state.lock().cut.contains_key(&self.host) {
             sleep(TIMEOUT).await;
             return Err(failed(command, "timed out".to_owned()));
         }
         let doing = if command[0] == "rbd" { "opening image" } else { "getting" };
-        let output = lock(&self.state).execute(self.host, command, input);
+        let output = self.state.lock().execute(self.host, command, input);
         output
             .map(String::into_bytes)
             .ok_or_else(|| failed(command, format!("error {doing}: (2) No such file or directory")))

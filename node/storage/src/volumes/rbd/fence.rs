@@ -27,10 +27,7 @@ use crate::volumes::{VolumeError, Which, pool::Area, work::Result};
 use futures::future::try_join_all;
 use serde::Deserialize;
 use std::{collections::BTreeSet, path::PathBuf};
-use waifud_common::{
-    clock::{Clock as _, SystemClock},
-    mutex::lock,
-};
+use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::{
     digest::Blake3,
     ids::{NodeId, TaskId, VmId},
@@ -93,12 +90,12 @@ impl RbdPool {
 
     /// New images of the VM get this epoch.
     pub(in crate::volumes) fn expect(&self, vm: VmId, epoch: u32) {
-        lock(&self.memory).epochs.insert(vm, epoch);
+        self.memory.lock().epochs.insert(vm, epoch);
     }
 
     /// For a VM that has left this node.
     pub(in crate::volumes) fn forget(&self, vm: VmId) {
-        let mut memory = lock(&self.memory);
+        let mut memory = self.memory.lock();
         memory.epochs.remove(&vm);
         memory.clients.remove(&vm);
         memory.notes.retain(|(of, _), _| *of != vm);
@@ -106,7 +103,7 @@ impl RbdPool {
 
     /// The VMs of this node whose images another one has taken over, by the last list.
     pub(in crate::volumes) fn lost(&self) -> Vec<VmId> {
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         let is_lost = |(vm, epoch): &(&VmId, &u32)| {
             let mut images = memory.images.get(&Some(**vm)).into_iter().flatten();
             images.any(|image| image.node != self.node && image.epoch > **epoch)
@@ -237,7 +234,7 @@ impl RbdPool {
             return Err(VolumeError::Unusable { path: self.volume(image).path, why: why.to_owned() });
         }
         let clients: Vec<_> = watchers.into_iter().flat_map(nearest).collect();
-        lock(&self.memory).clients.insert(vm, clients.clone());
+        self.memory.lock().clients.insert(vm, clients.clone());
         let keys = clients.iter().map(|address| format!("client {epoch} {} {address}", self.node));
         let new = keys.filter(|key| register.iter().all(|entry| entry.key != *key));
         try_join_all(new.map(async |key| self.set_key(vm, &key, &[]).await)).await?;
@@ -267,7 +264,7 @@ impl RbdPool {
         {
             self.give_name(vm, image, &Image { node: self.node, ..image.on(LIVE) }).await?;
         }
-        lock(&self.memory).notes.retain(|(of, _), _| *of != vm);
+        self.memory.lock().notes.retain(|(of, _), _| *of != vm);
         Ok(())
     }
 
@@ -303,7 +300,7 @@ impl RbdPool {
     pub(in crate::volumes) async fn set_note(&self, vm: VmId, name: &str, content: Option<&[u8]>) -> Result<()> {
         let Some(epoch) = self.own(LIVE, Some(vm)).await?.iter().map(|image| image.epoch).max() else { return Ok(()) };
         let (known, digest) = ((vm, name.to_owned()), content.map(Blake3::of));
-        if lock(&self.memory).notes.remove(&known) != Some(digest) {
+        if self.memory.lock().notes.remove(&known) != Some(digest) {
             let (key, register) = (format!("note {epoch} {name}"), self.register_up_to(vm, epoch).await?);
             if let Some(content) = content {
                 // The UEFI variables of an Arm guest have 64 MiB, nearly all of them zeros at the end.
@@ -314,7 +311,7 @@ impl RbdPool {
                 |entry: &&Entry| entry.note.as_deref() == Some(name) && (content.is_none() || entry.key != key);
             self.remove_keys(vm, register.iter().filter(is_old)).await?;
         }
-        lock(&self.memory).notes.insert(known, digest);
+        self.memory.lock().notes.insert(known, digest);
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use crate::{
     room::Room,
     volumes::{VolumeError, pool::Examined, work::Result},
 };
-use waifud_common::mutex::lock;
 use waifud_model::{failover::FenceRights, size::ByteSize};
 
 /// An address for documentation (RFC 5737), with a nonce, so that it stands for no whole host.
@@ -31,14 +30,14 @@ impl RbdPool {
         // Its deadline is short, because a node that has not heard Ceph for 20 seconds may silence its guests.
         let written = self.text(&["rados", "create", "rbd_trash", "--rados-osd-op-timeout=5"]).await;
         let is_stuck = written.is_err_and(|error| says(&error, "error creating") && !says(&error, "(17) File exists"));
-        lock(&self.memory).is_stuck = is_stuck;
+        self.memory.lock().is_stuck = is_stuck;
         let room = Room { free: if is_stuck { ByteSize::ZERO } else { all.saturating_sub(used) }, all };
         let warning = is_stuck.then(|| self.why_stuck());
         Ok(Examined { room, warning, without_quota: Some(free), is_stuck, ..Examined::default() })
     }
 
     pub(super) fn is_stuck(&self) -> bool {
-        lock(&self.memory).is_stuck
+        self.memory.lock().is_stuck
     }
 
     pub(super) fn why_stuck(&self) -> String {
@@ -54,9 +53,9 @@ impl RbdPool {
     pub(in crate::volumes) async fn missing_right(&self, rights: FenceRights) -> Option<(String, String)> {
         let attempt = async {
             // Each entry makes all of Ceph's daemons read a new map. Removing one that is absent changes nothing.
-            if rights == FenceRights::Block || !lock(&self.memory).has_blocked {
+            if rights == FenceRights::Block || !self.memory.lock().has_blocked {
                 self.text(&["ceph", "osd", "blocklist", "add", NO_CLIENT, "1"]).await?;
-                lock(&self.memory).has_blocked = true;
+                self.memory.lock().has_blocked = true;
             }
             if rights == FenceRights::All {
                 self.text(&["ceph", "osd", "blocklist", "rm", NO_CLIENT]).await?;
@@ -91,7 +90,7 @@ mod tests {
         quota: ByteSize,
     }
 
-    #[waifud_macros::async_trait]
+    #[async_trait::async_trait]
     impl Client for Limited {
         async fn run(&self, command: &[&str], input: &[u8]) -> Result<Vec<u8>> {
             if !command.starts_with(&["ceph", "df"]) {

@@ -15,15 +15,14 @@ use crate::volumes::{
     work::{Result, crash_point, on_thread},
 };
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use serde::{Deserialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
     path::Path,
-    sync::Mutex,
 };
 use tokio::time::Instant;
-use waifud_common::mutex::lock;
 use waifud_model::{
     digest::Blake3,
     ids::{SnapshotId, VmId},
@@ -76,7 +75,7 @@ struct Changing<'a>(&'a Mutex<Memory>, VmId);
 
 impl Drop for Changing<'_> {
     fn drop(&mut self) {
-        let mut memory = lock(self.0);
+        let mut memory = self.0.lock();
         let now = memory.now();
         memory.changed.insert(self.1, now);
     }
@@ -157,19 +156,19 @@ impl RbdPool {
 
     /// Reads the names of all images again. Only this list counts: an interrupted rename leaves two names that can be opened.
     pub(super) async fn list(&self) -> Result<()> {
-        let asked = lock(&self.memory).now();
+        let asked = self.memory.lock().now();
         let _turn = self.listing.lock().await;
-        if lock(&self.memory).listed > asked {
+        if self.memory.lock().listed > asked {
             return Ok(());
         }
-        let (began, heard) = (lock(&self.memory).now(), Instant::now());
+        let (began, heard) = (self.memory.lock().now(), Instant::now());
         let names: BTreeSet<String> = self.json(&["rbd", "ls"]).await?;
         let mut images = BTreeMap::<_, Vec<_>>::new();
         for image in names.iter().filter_map(|name| Image::parse(name)) {
             images.entry(image.origin().map(|(vm, _)| vm)).or_default().push(image);
         }
         let contents: BTreeSet<_> = images.values().flatten().map(|image| &image.content).collect();
-        let mut memory = lock(&self.memory);
+        let mut memory = self.memory.lock();
         memory.parts.retain(|name, _| names.contains(name));
         memory.used.retain(|content, _| contents.contains(content));
         memory.changed.retain(|vm, at| *at > began || images.contains_key(&Some(*vm)));
@@ -180,13 +179,13 @@ impl RbdPool {
     /// The images of one VM or of all, on a shelf and of any node.
     pub(super) async fn on_shelf(&self, shelf: Shelf, vm: Option<VmId>) -> Result<Vec<Image>> {
         let is_outdated = {
-            let memory = lock(&self.memory);
+            let memory = self.memory.lock();
             vm.map_or(memory.changed.values().copied().max(), |vm| Some(memory.changed(vm))) > Some(memory.listed)
         };
         if is_outdated {
             self.list().await?;
         }
-        let memory = lock(&self.memory);
+        let memory = self.memory.lock();
         let found = memory.images.range(vm..).take_while(|(of, _)| vm.is_none() || **of == vm);
         Ok(found.flat_map(|(_, images)| images).filter(|image| image.shelf == shelf).cloned().collect())
     }
@@ -225,7 +224,7 @@ impl RbdPool {
     pub(super) async fn parts(&self, vm: VmId, image: &Image) -> Result<Vec<Part>> {
         let name = image.to_string();
         let began = {
-            let mut memory = lock(&self.memory);
+            let mut memory = self.memory.lock();
             let since = if image.node == self.node { memory.changed(vm) } else { memory.listed };
             if let Some((_, parts)) = memory.parts.get(&name).filter(|(at, _)| *at > since) {
                 return Ok(parts.clone());
@@ -240,7 +239,7 @@ impl RbdPool {
                 part.of = parsed.map_err(|error| failed(&["rbd", "image-meta"], format!("{}: {error}", part.name)))?;
             }
         }
-        lock(&self.memory).parts.insert(name, (began, parts.clone()));
+        self.memory.lock().parts.insert(name, (began, parts.clone()));
         Ok(parts)
     }
 
@@ -290,7 +289,7 @@ impl RbdPool {
     pub(super) async fn new_name(&self, vm: VmId, content: String) -> Result<Image> {
         self.list().await?;
         let others = self.live(vm).await?;
-        let known = lock(&self.memory).epochs.get(&vm).copied();
+        let known = self.memory.lock().epochs.get(&vm).copied();
         let own = others.iter().filter(|image| image.node == self.node).map(|image| image.epoch);
         let epoch = own.chain(known).max().unwrap_or_default();
         match others.iter().find(|other| other.content == content || other.epoch > epoch) {
@@ -347,7 +346,7 @@ impl RbdPool {
             let objects = self.diff(&["--whole-object", &image.to_string()]).await?;
             used = used.max(ByteSize::bytes(objects.iter().map(|range| range.end - range.start).sum()));
         }
-        let mut memory = lock(&self.memory);
+        let mut memory = self.memory.lock();
         let reading = (memory.now(), used);
         memory.used.insert(image.content.clone(), reading);
         Ok(())
@@ -368,11 +367,11 @@ mod tests {
     #[derive(Debug)]
     struct Listed(Mutex<Vec<String>>);
 
-    #[waifud_macros::async_trait]
+    #[async_trait::async_trait]
     impl Client for Listed {
         async fn run(&self, command: &[&str], _: &[u8]) -> Result<Vec<u8>> {
             match command[1] {
-                "ls" => Ok(serde_json::to_vec(&*lock(&self.0)).unwrap()),
+                "ls" => Ok(serde_json::to_vec(&*self.0.lock()).unwrap()),
                 _ => Err(failed(command, "error opening image".to_owned())),
             }
         }
@@ -388,7 +387,7 @@ mod tests {
         let pool = RbdPool { client: Arc::clone(&ceph) as Arc<dyn Client>, ..pool };
         pool.list().await.unwrap();
         assert!(cannot_open(&pool.contents(vm).await.unwrap_err()));
-        *lock(&ceph.0) = vec![image.on(Shelf::Trash).to_string()];
+        *ceph.0.lock() = vec![image.on(Shelf::Trash).to_string()];
         assert!(pool.contents(vm).await.unwrap().disks.is_empty());
     }
 }

@@ -11,7 +11,6 @@ use crate::volumes::{
     work::{Result, unique},
 };
 use futures::future::try_join_all;
-use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 impl RbdPool {
@@ -41,7 +40,7 @@ impl RbdPool {
             trash.push(image.on(Shelf::Trash));
             self.give_name(vm, image, &trash[trash.len() - 1]).await?;
         }
-        if !images.is_empty() && self.list().await.map(|()| !lock(&self.memory).images.contains_key(&Some(vm)))? {
+        if !images.is_empty() && self.list().await.map(|()| !self.memory.lock().images.contains_key(&Some(vm)))? {
             if_exists(self.text(&["rados", "rm", "--force-full", &super::fence::object_of(vm)]).await)?;
             self.forget(vm);
         }

@@ -9,16 +9,16 @@ use super::{
     names::{Image, LIVE, content_of},
 };
 use crate::volumes::{VolumeError, Which, work::Result};
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, sleep, sleep_until};
-use waifud_common::mutex::lock;
-use waifud_macros::async_trait;
 use waifud_model::ids::{NodeId, TaskId, VmId};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -182,10 +182,10 @@ struct Host {
 impl Host {
     /// Passes a little time, or freezes the host with its guest.
     async fn step(&self, percent: u32) {
-        let pause = Duration::from_millis(lock(&self.ceph).random.random_range(0..2000));
+        let pause = Duration::from_millis(self.ceph.lock().random.random_range(0..2000));
         sleep(pause).await;
         let until = {
-            let (mut ceph, now) = (lock(&self.ceph), Instant::now());
+            let (mut ceph, now) = (self.ceph.lock(), Instant::now());
             ceph.let_guests_write();
             if ceph.frozen[self.number].end <= now && ceph.chance(percent) {
                 ceph.frozen[self.number] = now..now + ceph.any_time();
@@ -196,7 +196,7 @@ impl Host {
     }
 
     fn destroy_guest(&self) {
-        lock(&self.ceph).guests.iter_mut().filter(|one| one.host == self.number).for_each(|one| one.is_alive = false);
+        self.ceph.lock().guests.iter_mut().filter(|one| one.host == self.number).for_each(|one| one.is_alive = false);
     }
 
     /// The order of reconcile's claim and of a start. Returns whether the guest runs.
@@ -216,7 +216,7 @@ impl Host {
         let images = pool.live(vm).await?.into_iter().map(|image| pool.held(image)).collect::<Result<Vec<_>>>()?;
         self.step(10).await;
         let guest = {
-            let mut ceph = lock(&self.ceph);
+            let mut ceph = self.ceph.lock();
             let open = |image: &Image| ceph.execute(&["rbd", "status", &image.to_string(), ""]);
             images.iter().map(open).collect::<Option<Vec<_>>>().ok_or_else(|| failed(&["open", ""], String::new()))?;
             let is_running = self.bug == Some(Bug::ResumeBeforeRegister);
@@ -226,12 +226,12 @@ impl Host {
         // QEMU has the images open, and waifud has not learnt that yet.
         self.step(20).await;
         let names = json!(images.iter().map(Image::to_string).collect::<Vec<_>>()).to_string();
-        *lock(&self.stale) = (self.bug == Some(Bug::NoCheckOfNames)).then_some(names);
+        *self.stale.lock() = (self.bug == Some(Bug::NoCheckOfNames)).then_some(names);
         let registered = pool.register(vm, &images.iter().map(|image| pool.volume(image).path).collect()).await;
-        *lock(&self.stale) = None;
+        *self.stale.lock() = None;
         registered?;
         self.step(30).await;
-        lock(&self.ceph).guests[guest].is_running = true;
+        self.ceph.lock().guests[guest].is_running = true;
         Ok(true)
     }
 
@@ -243,7 +243,7 @@ impl Host {
                 Ok(false) | Err(VolumeError::HeldElsewhere(_)) => return self.destroy_guest(),
                 Err(_) => continue,
             }
-            if !lock(&self.ceph).chance(30) {
+            if !self.ceph.lock().chance(30) {
                 return;
             }
         }
@@ -256,17 +256,17 @@ impl Client for Host {
         // Most races need another host to act just before a rename.
         self.step(if command[1] == "rename" { 40 } else { 5 }).await;
         let answer = {
-            let mut ceph = lock(&self.ceph);
+            let mut ceph = self.ceph.lock();
             if ceph.chance(3) {
                 let (shared, delay) = (Arc::clone(&self.ceph), ceph.any_time());
                 let words: Vec<_> = command.iter().map(ToString::to_string).collect();
                 tokio::spawn(async move {
                     sleep(delay).await;
-                    lock(&shared).execute(&words.iter().map(String::as_str).collect::<Vec<_>>())
+                    shared.lock().execute(&words.iter().map(String::as_str).collect::<Vec<_>>())
                 });
                 return Err(failed(command, "timed out".to_owned()));
             }
-            let stale = lock(&self.stale).clone().filter(|_| command[1] == "ls");
+            let stale = self.stale.lock().clone().filter(|_| command[1] == "ls");
             let answer = stale.or_else(|| ceph.execute(command));
             answer.map(|text| if self.bug == Some(Bug::NoReadBack) { text.replace(" 1970", " 9999") } else { text })
         };
@@ -306,8 +306,8 @@ async fn story(seed: u64, bug: Option<Bug>) -> Option<String> {
     let first = async {
         run(0, 0).await;
         hosts[0].destroy_guest();
-        if is_moved && pools[0].lend(vm, id(3), TaskId::from_random(1)).await.is_ok() && lock(&ceph).owner == (0, 0) {
-            lock(&ceph).owner = (3, 0);
+        if is_moved && pools[0].lend(vm, id(3), TaskId::from_random(1)).await.is_ok() && ceph.lock().owner == (0, 0) {
+            ceph.lock().owner = (3, 0);
             // The source has an older state put back.
             tokio::join!(run(3, 0), run(0, 0));
         } else if !is_moved || pools[0].reclaim(vm, TaskId::from_random(1)).await.is_ok() {
@@ -316,24 +316,24 @@ async fn story(seed: u64, bug: Option<Bug>) -> Option<String> {
     };
     let fail_over = async |host: usize| {
         if host <= failovers {
-            let delay = Duration::from_secs(lock(&ceph).random.random_range(0..200));
+            let delay = Duration::from_secs(ceph.lock().random.random_range(0..200));
             sleep(delay).await;
-            let epoch = if bug == Some(Bug::TwoFailoversAtOnce) { 1 } else { lock(&ceph).owner.1 + 1 };
-            lock(&ceph).owner = (host, epoch);
+            let epoch = if bug == Some(Bug::TwoFailoversAtOnce) { 1 } else { ceph.lock().owner.1 + 1 };
+            ceph.lock().owner = (host, epoch);
             run(host, epoch).await;
         }
     };
     tokio::join!(first, fail_over(1), fail_over(2));
 
-    lock(&ceph).has_faults = false;
+    ceph.lock().has_faults = false;
     sleep(DAY * 2).await;
-    let (host, epoch) = lock(&ceph).owner;
+    let (host, epoch) = ceph.lock().owner;
     if (host, epoch) == (0, 0) {
         pools[0].reclaim(vm, TaskId::from_random(1)).await.unwrap();
     }
     let started = hosts[host].start(&pools[host], vm, epoch).await;
     sleep(DAY).await;
-    let mut ceph = lock(&ceph);
+    let mut ceph = ceph.lock();
     ceph.let_guests_write();
     let is_writing = matches!(started, Ok(true)) && ceph.writers.last() == Some(&(ceph.guests.len() - 1));
     ceph.violation.take().or_else(|| (!is_writing).then(|| format!("the owner's guest does not run: {started:?}")))

@@ -13,7 +13,6 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
 };
-use waifud_common::mutex::lock;
 use waifud_model::ids::{NodeId, VmId};
 
 /// What has happened to a disk on Ceph behind its node's back.
@@ -83,7 +82,7 @@ impl RbdPool {
         }
         let mut watchers = self.watchers(&image).await?;
         if open.contains(&self.volume(&image).path) {
-            let remembered = lock(&self.memory).clients.get(&vm).cloned();
+            let remembered = self.memory.lock().clients.get(&vm).cloned();
             let own = match remembered {
                 Some(own) => own,
                 None => nearest(self.clients(vm, image.epoch).await?.into_iter().map(|(_, client)| client).collect()),

@@ -2,8 +2,8 @@
 
 use super::fixture::{IMAGE, Node, id, planned, tested};
 use crate::volumes::{VolumeError, Volumes as _, work::Result};
-use std::{collections::BTreeMap, sync::Mutex};
-use waifud_common::mutex::lock;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use waifud_model::{ids::VmId, name::PoolName, vm::Vm};
 
 /// How many more changes succeed for a VM.
@@ -11,7 +11,7 @@ static LEFT: Mutex<BTreeMap<VmId, u32>> = Mutex::new(BTreeMap::new());
 const CRASH: &str = "crash";
 
 pub(in crate::volumes) fn crash_point(vm: VmId) -> Result<()> {
-    if let Some(left) = lock(&LEFT).get_mut(&vm) {
+    if let Some(left) = LEFT.lock().get_mut(&vm) {
         *left = left.checked_sub(1).ok_or(VolumeError::NoDisk(CRASH.to_owned()))?;
     }
     Ok(())
@@ -19,9 +19,9 @@ pub(in crate::volumes) fn crash_point(vm: VmId) -> Result<()> {
 
 /// Runs `operation` with so many changes, and restarts the node. Returns true if it needed more.
 async fn crashes(node: &mut Node, vm: &Vm, changes: u32, operation: impl AsyncFn(&Node) -> Result<()>) -> bool {
-    lock(&LEFT).insert(vm.id, changes);
+    LEFT.lock().insert(vm.id, changes);
     let result = operation(node).await;
-    lock(&LEFT).remove(&vm.id);
+    LEFT.lock().remove(&vm.id);
     node.restart();
     assert!(
         result.as_ref().map_or_else(|error| error.to_string().contains(CRASH), |()| changes > 0),

@@ -21,7 +21,7 @@ use waifud_model::{
 #[derive(Debug)]
 struct State(String, Vec<u64>, BTreeSet<VmId>);
 
-#[waifud_macros::async_trait]
+#[async_trait::async_trait]
 impl Members for State {
     async fn users(&self, id: &str) -> Result<Vec<(NodeId, NodeName, PoolName)>> {
         let owners = self.1.iter().filter(|_| id == self.0).map(|node| claimant(*node, "").owner);

@@ -5,7 +5,6 @@ use crate::console::Consoles;
 use std::{fs::OpenOptions, io::Write as _, net::Ipv4Addr, path::PathBuf};
 use tokio::{io::DuplexStream, time::timeout};
 use waifud_api::console::{Replay, Size};
-use waifud_common::mutex::lock;
 use waifud_control::ports::ToViewer;
 use waifud_hypervisor::{
     Accel, Boot, Cpus, Disk, DiskCache, DomainSpec, Drive, Machine, Memory, Nic, Smbios, StartMode,
@@ -74,7 +73,7 @@ impl TestNode {
 
     async fn hubs(&self, count: usize) {
         timeout(SOON * 10, async {
-            while lock(&self.consoles.hubs).len() != count {
+            while self.consoles.hubs.lock().len() != count {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         })

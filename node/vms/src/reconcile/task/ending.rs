@@ -30,7 +30,7 @@ impl Task {
         let notifier = Arc::clone(&self.notifier);
         let ended = CancellationToken::new();
         let guard = ended.clone().drop_guard();
-        let task = waifud_tasks::spawn(async move {
+        let task = tokio::spawn(async move {
             while let Err(error) = jobs.send_vm(vm, id).await {
                 tracing::warn!(%vm, error = chain(&*error), "could not continue a move; trying again");
                 sleep(AGAIN).await;

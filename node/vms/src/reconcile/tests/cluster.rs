@@ -3,13 +3,14 @@
 use crate::reconcile::{
     Clock, DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation, samples,
 };
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
-use waifud_macros::async_trait;
 use waifud_model::{
     command::{Command, VmReport},
     event::EventKind,
@@ -72,7 +73,7 @@ impl Ports {
     }
 
     pub(super) fn with<T>(&self, f: impl FnOnce(&mut Cluster) -> T) -> T {
-        let result = f(&mut self.cluster.lock().unwrap());
+        let result = f(&mut self.cluster.lock());
         self.moved.send_modify(|n| *n += 1);
         result
     }
@@ -107,7 +108,7 @@ impl Ports {
     }
 
     pub(super) fn observation(&self, id: VmId) -> Option<VmObservation> {
-        self.cluster.lock().unwrap().seen.get(&id).copied()
+        self.cluster.lock().seen.get(&id).copied()
     }
 }
 
@@ -118,9 +119,9 @@ impl Intent for Ports {
     }
 
     async fn desired_vms(&self) -> Result<Vec<Arc<DesiredVm>>, IntentError> {
-        let reading = self.cluster.lock().unwrap().reading;
+        let reading = self.cluster.lock().reading;
         tokio::time::sleep(reading).await;
-        let cluster = self.cluster.lock().unwrap();
+        let cluster = self.cluster.lock();
         if !cluster.ready {
             return Err(IntentError::NotReady);
         }
@@ -143,7 +144,7 @@ impl Intent for Ports {
     }
 
     async fn locate(&self, vm: VmId) -> Result<VmLocation, IntentError> {
-        let cluster = self.cluster.lock().unwrap();
+        let cluster = self.cluster.lock();
         if !cluster.quorum {
             return Err(IntentError::NoQuorum);
         }
@@ -151,11 +152,11 @@ impl Intent for Ports {
     }
 
     async fn was_removed(&self, _: VmId, disk: &DataVolume) -> Result<bool, IntentError> {
-        Ok(!self.cluster.lock().unwrap().not_removed.contains(&disk.name))
+        Ok(!self.cluster.lock().not_removed.contains(&disk.name))
     }
 
     async fn was_used(&self, vm: VmId, _: Option<&DataVolume>) -> Result<bool, IntentError> {
-        let cluster = self.cluster.lock().unwrap();
+        let cluster = self.cluster.lock();
         Ok(cluster.reports.iter().any(|report| report.vm == vm && report.kind == EventKind::Started))
     }
 }

@@ -5,20 +5,20 @@ use crate::{
     jobs::queue::Queue,
     reconcile::{ClaimStep, Claims, DesiredVm, DiskJobError, DiskJobs, EndStep, Ending},
 };
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::{
     future::{Future, pending},
     io,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{broadcast, watch};
-use waifud_common::mutex::lock;
 use waifud_hypervisor::{
     Adjustment, Cause, Domain, DomainEvent, DomainSpec, Health, Hypervisor, HypervisorError, Line, StartMode, Usage,
 };
-use waifud_macros::async_trait;
 use waifud_model::{
     digest::Blake3,
     ids::{Generation, TaskId, VmId},
@@ -92,11 +92,11 @@ impl Interceptor {
 
     /// Starts a new recording, and injects a fault at this place. The fault lasts until [`Self::heal`].
     pub(super) fn arm(&self, armed: Option<(Place, Fault)>) {
-        *lock(&self.script) = Script { armed, ..Script::default() };
+        *self.script.lock() = Script { armed, ..Script::default() };
     }
 
     pub(super) fn heal(&self) {
-        let mut script = lock(&self.script);
+        let mut script = self.script.lock();
         script.armed = None;
         script.struck = None;
         self.halted.send_replace(false);
@@ -112,16 +112,16 @@ impl Interceptor {
 
     /// All boundaries that were passed since the fault was armed.
     pub(super) fn passed(&self) -> Vec<Boundary> {
-        lock(&self.script).passed.clone()
+        self.script.lock().passed.clone()
     }
 
     /// The boundary at which the fault struck.
     pub(super) fn struck(&self) -> Option<Boundary> {
-        lock(&self.script).struck.map(|(boundary, _)| boundary)
+        self.script.lock().struck.map(|(boundary, _)| boundary)
     }
 
     fn cross(&self, boundary: Boundary) -> Option<Fault> {
-        let mut script = lock(&self.script);
+        let mut script = self.script.lock();
         let before = script.passed.iter().filter(|passed| **passed == boundary).count();
         script.passed.push(boundary);
         if let Some((place, fault)) = script.armed

@@ -162,7 +162,7 @@ impl World {
 
     /// All observations published so far, in order.
     pub(super) fn history(&self) -> Vec<(VmId, VmObservation)> {
-        self.ports.cluster.lock().unwrap().history.clone()
+        self.ports.cluster.lock().history.clone()
     }
 
     /// The states in which a VM was observed, in order.
@@ -236,23 +236,23 @@ impl World {
     /// Waits until the cluster has received a report of this kind.
     pub(super) async fn reported(&self, id: VmId, kind: EventKind, by_guest: bool) {
         let is_it = |r: &VmReport| r.vm == id && r.kind == kind && r.by_guest == by_guest;
-        self.until("the event is reported", || self.ports.cluster.lock().unwrap().reports.iter().any(is_it)).await;
+        self.until("the event is reported", || self.ports.cluster.lock().reports.iter().any(is_it)).await;
     }
 
     /// True if a failure of the VM was reported to the cluster.
     pub(super) fn has_failed(&self, id: VmId) -> bool {
         let is_one = |report: &VmReport| report.vm == id && report.kind == EventKind::Failed;
-        self.ports.cluster.lock().unwrap().reports.iter().any(is_one)
+        self.ports.cluster.lock().reports.iter().any(is_one)
     }
 
     /// Waits a minute, and returns how many reports of this kind the cluster has received.
     pub(super) async fn count(&self, id: VmId, kind: EventKind) -> usize {
         tokio::time::sleep(Duration::from_secs(60)).await;
-        self.ports.cluster.lock().unwrap().reports.iter().filter(|r| r.vm == id && r.kind == kind).count()
+        self.ports.cluster.lock().reports.iter().filter(|r| r.vm == id && r.kind == kind).count()
     }
 
     /// Waits until the cluster has removed the VM's record.
     pub(super) async fn gone(&self, id: VmId) {
-        self.until("its record is removed", || !self.ports.cluster.lock().unwrap().vms.contains_key(&id)).await;
+        self.until("its record is removed", || !self.ports.cluster.lock().vms.contains_key(&id)).await;
     }
 }

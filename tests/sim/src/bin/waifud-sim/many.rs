@@ -6,13 +6,11 @@ use nix::{
     sched::{CpuSet, sched_getaffinity, sched_setaffinity},
     unistd::Pid,
 };
+use parking_lot::Mutex;
 use std::{
     num::NonZero,
     process::{Command, Stdio},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::Instant,
 };
@@ -54,7 +52,7 @@ pub(crate) fn run(first: u64, seeds: u64, jobs: Option<usize>, scenario: Scenari
         workers.into_iter().map(|worker| worker.join().unwrap_or_else(|_| anyhow::bail!("a worker died"))).collect()
     });
     results.into_iter().collect::<Result<()>>()?;
-    let done = work.done.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let done = work.done.into_inner();
     print(&done, began.elapsed().as_secs_f64(), jobs);
     Ok(done.failed.is_empty() == scenario.planted.is_none())
 }
@@ -84,7 +82,7 @@ fn worker(number: usize, work: &Work) -> Result<()> {
             }
             outcome => outcome?,
         };
-        let mut done = work.done.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut done = work.done.lock();
         done.seeds += 1;
         done.total += outcome.tally;
         if outcome.violation.is_some() {

@@ -1,7 +1,7 @@
 //! Three machines whose daemons take turns, and the way to their API.
 
 use super::daemon::{CLUSTER, Daemon, Host, Network};
-use crate::sim::{Planted, Run, SimRng, Tally, clock, fabric::Fabric, founding, lock, trace::Trace};
+use crate::sim::{Planted, Run, SimRng, Tally, clock, fabric::Fabric, founding, trace::Trace};
 use anyhow::{Context as _, Result, bail};
 use axum::body::Body;
 use futures::FutureExt as _;
@@ -101,7 +101,7 @@ impl Cluster {
             }
             for (at, daemon) in self.daemons.iter().enumerate() {
                 let tick = self.ticks[at];
-                lock(&self.hosts[at].network.leases).now += tick;
+                self.hosts[at].network.leases.lock().now += tick;
                 if let Some(missed) = &mut self.frozen[at] {
                     *missed += tick;
                 } else if daemon
@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Lets time pass in which no daemon does anything.
     pub(super) fn skip(&mut self, time: Duration) {
-        self.hosts.iter().for_each(|host| lock(&host.network.leases).now += time);
+        self.hosts.iter().for_each(|host| host.network.leases.lock().now += time);
         self.daemons.iter().flatten().for_each(|daemon| daemon.skip(time));
         clock::advance(time);
         self.uptime += time;

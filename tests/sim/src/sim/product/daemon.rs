@@ -6,17 +6,18 @@ use crate::sim::{
     fabric::Fabric,
     gossip::{self, Gossip},
     host::join_data,
-    lock,
     node::STORAGE,
 };
 use anyhow::{Context as _, Result};
+use async_trait::async_trait;
 use axum::{Router, body::Body};
 use http::{Request, Response};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::watch, time::sleep};
@@ -30,7 +31,6 @@ use waifud_backup::fake::FakeTarget;
 use waifud_consensus::{Handle, Timing};
 use waifud_control::ports::{Doctor, Downloads, Images, ImportError, Imported, Notice, Notifier, Upload};
 use waifud_hypervisor::{Accel, Hypervisor as _, fake::FakeHypervisor};
-use waifud_macros::async_trait;
 use waifud_model::{
     alert::AlertChange,
     checksum::Checksum,
@@ -140,7 +140,7 @@ impl Host {
     pub(super) fn reboot(&self) {
         self.hypervisor.reboot_host();
         self.button.next_boot();
-        *lock(&self.network.leases) = Default::default();
+        *self.network.leases.lock() = Default::default();
     }
 
     /// The directory of the replica.
@@ -167,14 +167,14 @@ impl Network {
 
     /// Lets a node serve a stream of a move. None if its daemon does not run.
     pub(super) fn arrive(&self, from: NodeId, at: NodeId, line: Box<dyn waifud_hypervisor::Line>) -> Option<()> {
-        let (runtime, _, arrivals) = lock(&self.routers).get(&at).cloned()?;
+        let (runtime, _, arrivals) = self.routers.lock().get(&at).cloned()?;
         runtime.spawn(async move { arrivals.serve(from, line).await });
         Some(())
     }
 
     /// Lets a node serve a request, until the result is dropped. None if its daemon does not run.
     pub(super) fn serve(&self, at: NodeId, request: Request<Body>) -> Option<AbortOnDropHandle<Response<Vec<u8>>>> {
-        let (runtime, router, _) = lock(&self.routers).get(&at).cloned()?;
+        let (runtime, router, _) = self.routers.lock().get(&at).cloned()?;
         Some(AbortOnDropHandle::new(runtime.spawn(async move {
             let Ok(response) = router.oneshot(request).await;
             let (head, body) = response.into_parts();
@@ -232,7 +232,7 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         self.network.fabric.detach(self.me);
         self.network.gossip.leave(self.me);
-        lock(&self.network.routers).remove(&self.me);
+        self.network.routers.lock().remove(&self.me);
     }
 }
 
@@ -302,7 +302,9 @@ async fn assemble(
     tokio::spawn(waifud_control::expiry::maintain(app.control.clone(), config.node.data_dir.join("cluster")));
     tokio::spawn(waifud_control::alerts::maintain(app.control.clone(), host.outbox.clone()));
     tokio::spawn(waifud_control::moves::evacuation::maintain(app.control.clone()));
-    lock(&network.routers)
+    network
+        .routers
+        .lock()
         .insert(me, (tokio::runtime::Handle::current(), waifud_web::router(app, |_| None), vms.arrivals()));
     Ok((consensus, vms, started))
 }
@@ -317,12 +319,12 @@ pub(super) struct Outbox {
 #[async_trait]
 impl Notifier for Outbox {
     fn unrecorded(&self) -> Vec<AlertChange> {
-        lock(&self.unrecorded).clone()
+        self.unrecorded.lock().clone()
     }
 
     async fn post(&self, notices: Vec<Notice>, unrecorded: Vec<AlertChange>) {
-        lock(&self.sent).extend(notices);
-        *lock(&self.unrecorded) = unrecorded;
+        self.sent.lock().extend(notices);
+        *self.unrecorded.lock() = unrecorded;
     }
 }
 

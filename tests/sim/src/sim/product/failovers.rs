@@ -9,7 +9,6 @@ use super::{
     daemon::Daemon,
     user::{TEMPLATES, User},
 };
-use crate::sim::lock;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -67,7 +66,7 @@ impl Guests {
                 self.writers[number] = writer;
             }
             let mut answering = self.hosts_of(cluster, number);
-            answering.retain(|at| Some(*at) != self.frozen && !lock(&cluster.hosts[*at].network.cut_off).contains(mac));
+            answering.retain(|at| Some(*at) != self.frozen && !cluster.hosts[*at].network.cut_off.lock().contains(mac));
             ensure!(answering.len() < 2, "two guests answer at the address of {name}");
         }
         Ok(())
@@ -134,13 +133,13 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
         "the VMs write on the hosts {found:?}, not {expected} and {neighbour}"
     );
     for (alert, is_due) in [("node_down", loss != Loss::Evacuation), ("failover", is_failover)] {
-        let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
+        let sent = user.cluster.hosts.iter().flat_map(|host| host.outbox.sent.lock().clone());
         let count = sent
             .filter(|notice| notice.fields["alerts"].as_array().is_some_and(|all| all.contains(&alert.into())))
             .count();
         ensure!(count == usize::from(is_due), "{count} messages about {alert} were sent");
     }
-    let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
+    let sent = user.cluster.hosts.iter().flat_map(|host| host.outbox.sent.lock().clone());
     let headline = format!("waifud: n{} is lost. Running again: db-1 on n{}.", owner + 1, expected + 1);
     let count = sent.filter(|notice| notice.subject == headline).count();
     ensure!(count == usize::from(is_failover), "people were told {count} times: {headline}");

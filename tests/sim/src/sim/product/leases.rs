@@ -10,7 +10,7 @@ use super::{
     stored::{Stored, unmounted},
     user::{TEMPLATES, User},
 };
-use crate::sim::{Planted, clock, fabric::Quality, lock};
+use crate::sim::{Planted, clock, fabric::Quality};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value::Null, json};
 use std::{fs, time::Duration};
@@ -102,7 +102,7 @@ impl Run<'_> {
     fn on_the_network(&self) -> Vec<usize> {
         let hosts = self.user.cluster.hosts.iter().enumerate();
         let runs = hosts.filter(|(_, host)| host.hypervisor.state(self.vm.id) == Some(DomainState::Running));
-        runs.filter(|(_, host)| lock(&host.network.leases).lets_pass(self.vm.mac)).map(|(at, _)| at).collect()
+        runs.filter(|(_, host)| host.network.leases.lock().lets_pass(self.vm.mac)).map(|(at, _)| at).collect()
     }
 
     /// Checks every moment until the condition holds or the time is over. Returns whether it holds.
@@ -239,7 +239,7 @@ impl Run<'_> {
     }
 
     fn reload(&mut self, [owner, ..]: Roles) -> Result<()> {
-        *lock(&self.cluster().hosts[owner].network.leases) = Default::default();
+        *self.cluster().hosts[owner].network.leases.lock() = Default::default();
         // A renewal that was under way gives the card a ticket that is gone. Its frames are dropped during the next renewal.
         self.is_ordinary = false;
         if self.watch(Duration::from_secs(3), |run| run.on_the_network().is_empty())? {
@@ -278,7 +278,7 @@ impl Run<'_> {
         self.expect_on(replica, Duration::from_secs(45))?;
         let text = format!("Running again: db on n{} (lost at most", replica + 1);
         let told = |run: &Self| {
-            let sent = run.user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
+            let sent = run.user.cluster.hosts.iter().flat_map(|host| host.outbox.sent.lock().clone());
             sent.filter(|notice| notice.subject.contains(&text)).count()
         };
         ensure!(self.watch(MINUTE, |run| told(run) > 0)?, "nobody is told that the VM runs again");

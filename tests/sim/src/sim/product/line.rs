@@ -1,6 +1,7 @@
 //! The connections of a node to the others, for requests and for moves. They end when the network is cut.
 
 use super::daemon::Network;
+use async_trait::async_trait;
 use axum::body::Body;
 use http::{Request, Response};
 use std::{io, time::Duration};
@@ -9,7 +10,6 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
-use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 use waifud_node::daemon::{Link, Links};
 use waifud_web::{

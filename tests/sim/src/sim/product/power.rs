@@ -8,20 +8,17 @@ use super::{
     faults::Fault,
     user::{InDoubt::Repeat, User},
 };
-use crate::sim::lock;
 use anyhow::{Context as _, Result, ensure};
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde_json::{Value::Null, json};
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 use waifud_api::{power::Reboot, vm::Vm};
 use waifud_control::ports::{HostSwitch, Switch};
-use waifud_macros::async_trait;
 use waifud_model::{
     backup::{BackupCommand, Notify},
     command::Command,
@@ -42,19 +39,19 @@ pub(super) struct Button {
 
 impl Button {
     pub(super) fn next_boot(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         *state = (state.0 + 1, None);
     }
 
     fn asked(&self) -> Option<Switch> {
-        lock(&self.state).1
+        self.state.lock().1
     }
 }
 
 #[async_trait]
 impl HostSwitch for Button {
     fn boot(&self) -> String {
-        lock(&self.state).0.to_string()
+        self.state.lock().0.to_string()
     }
 
     fn allows(&self, _: Switch) -> bool {
@@ -69,7 +66,7 @@ impl HostSwitch for Button {
         if switch == Switch::PowerOff && self.is_inhibited.load(Relaxed) {
             return Err("it is inhibited".to_owned());
         }
-        lock(&self.state).1 = Some(switch);
+        self.state.lock().1 = Some(switch);
         Ok(())
     }
 }
@@ -160,7 +157,7 @@ fn reboot(user: &mut User) -> Result<()> {
                 !is_lost || (stopped.is_some() && rebooted.last() == Some(&stays_away)),
                 "it goes on after a lost host"
             );
-            let mut sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
+            let mut sent = user.cluster.hosts.iter().flat_map(|host| host.outbox.sent.lock().clone());
             ensure!(sent.any(|notice| notice.body.contains("has not returned from")) == is_lost, "the alert is wrong");
             user.end_faults()?;
             // As the doctor advises for a VM whose moves have failed three times.
@@ -218,7 +215,7 @@ fn lose_a_cordoned_node(user: &mut User) -> Result<()> {
     user.cluster.tally.steps += 1;
     let subject = format!("waifud: node n{} does not answer", at + 1);
     let alerts = |user: &User| {
-        let sent = user.cluster.hosts.iter().flat_map(|host| lock(&host.outbox.sent).clone());
+        let sent = user.cluster.hosts.iter().flat_map(|host| host.outbox.sent.lock().clone());
         sent.filter(|notice| notice.subject == subject).count()
     };
     // Until the alert of an earlier loss is over.

@@ -3,12 +3,8 @@
 //! The product works on files in tokio's blocking threads. Here there is one such thread, and it runs only while the runtime has
 //! nothing else to do, and waits for it. So the order of all work follows from the seed.
 
-use crate::sim::lock;
-use std::{
-    io,
-    sync::{Arc, Condvar, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Condvar, Mutex};
+use std::{io, sync::Arc, time::Duration};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::Notify,
@@ -45,23 +41,22 @@ enum Thread {
 
 impl Turns {
     fn set(&self, thread: Thread) {
-        lock(&self.state).thread = thread;
+        self.state.lock().thread = thread;
         self.changed.notify_all();
     }
 
     fn wait_for(&self, thread: Thread) {
-        let state = self.changed.wait_while(lock(&self.state), |state| state.thread != thread);
-        drop(state.unwrap_or_else(PoisonError::into_inner));
+        self.changed.wait_while(&mut self.state.lock(), |state| state.thread != thread);
     }
 
     /// Lets the thread do all that is queued, and end.
     fn give_turn(&self) {
-        if lock(&self.state).thread == Thread::Absent {
+        if self.state.lock().thread == Thread::Absent {
             return;
         }
         self.set(Thread::Running);
         self.wait_for(Thread::Absent);
-        let alarm_in = &mut lock(&self.state).alarm_in;
+        let alarm_in = &mut self.state.lock().alarm_in;
         if *alarm_in == Some(0) {
             self.alarm.notify_one();
         }
@@ -100,7 +95,7 @@ impl Process {
 
     /// Interrupts [`Self::run`] after so many more accesses to files.
     pub(super) fn set_alarm(&self, accesses: Option<u64>) {
-        lock(&self.turns.state).alarm_in = accesses;
+        self.turns.state.lock().alarm_in = accesses;
     }
 
     /// Runs all tasks until `work` is done. None if the alarm went off before.

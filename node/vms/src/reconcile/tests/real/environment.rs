@@ -1,6 +1,7 @@
 //! The environment that all runs share: a libvirtd that can be killed and stopped, a small file system for disks that can be filled, a
 //! network, and a foreign domain.
 
+use async_trait::async_trait;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -18,7 +19,6 @@ use waifud_hypervisor::{
     Hypervisor as _,
     libvirt::{Libvirt, LibvirtConfig},
 };
-use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, ids::ClusterId, template::TemplateVersion};
 use waifud_net::{GuestNetwork as _, LibvirtNetwork, NetworkLayout};
 use waifud_storage::{
