@@ -7,7 +7,7 @@
 use crate::exit::Failure;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use std::path::Path;
-use waifud_common::files;
+use waifud_common::{files, text::decode_lossy};
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
@@ -35,7 +35,7 @@ pub(crate) fn update(path: &Path, announced: &[Vec<u8>]) -> Result<bool, Failure
     let failed = |source| Failure::File { path: path.display().to_string(), source };
     // The text around certificates may be in any encoding.
     let present = std::fs::read(path).map_err(failed)?;
-    let Some(new) = updated(&String::from_utf8_lossy(&present), announced) else { return Ok(false) };
+    let Some(new) = updated(&decode_lossy(&present), announced) else { return Ok(false) };
     files::replace(path, new.as_bytes()).map_err(failed)?;
     Ok(true)
 }

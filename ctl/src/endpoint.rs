@@ -14,7 +14,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::client::{Client, Config, Endpoint};
-use waifud_common::{files, text::decode};
+use waifud_common::{
+    files,
+    text::{decode, decode_lossy, decode_secret},
+};
 
 /// The endpoints, and the credentials for them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,14 +136,14 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
 /// Reads a token or a password that will be sent to a node.
 pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
     private_key::refuse_file(path)?;
-    Ok(read_text(path)?.trim().to_owned())
+    let bytes = read(path)?;
+    let text = decode_secret(&bytes).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+    Ok(text.trim().to_owned())
 }
 
 /// Reads a file with PEM certificates. The text around the certificates may be in any encoding.
 pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
-    let bytes = read(path)?;
-    let text = decode(&bytes).ok().map(|text| text.into_owned().into_bytes());
-    Ok(text.unwrap_or(bytes))
+    Ok(decode_lossy(&read(path)?).into_owned().into_bytes())
 }
 
 #[cfg(test)]
@@ -177,7 +180,9 @@ mod tests {
         assert!(
             read_text(file.path()).unwrap_err().to_string().ends_with("line 2 is not UTF-8: save the file as UTF-8")
         );
-        assert_eq!(read_pem(file.path()).unwrap(), b"a\nK\xe4se");
+        assert_eq!(read_pem(file.path()).unwrap(), "a\nK\u{fffd}se".as_bytes());
+        std::fs::write(file.path(), b"a\0b\0").unwrap();
+        assert!(read_secret(file.path()).unwrap_err().to_string().ends_with("save the file as UTF-8"));
     }
 
     #[test]

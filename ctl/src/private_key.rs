@@ -2,7 +2,7 @@
 
 use crate::exit::Failure;
 use std::{fs::File, io::Read as _, path::Path};
-use waifud_common::text::decode;
+use waifud_common::text::decode_lossy;
 use waifud_model::cloud_init::ssh_keys::{has_private_key, is_binary_private_key};
 
 /// Files of keys are smaller than this, also with a chain of certificates.
@@ -12,7 +12,7 @@ const LARGEST: u64 = 64 << 10;
 /// stand anywhere in scripts, JSON and MIME messages.
 pub(crate) fn refuse(bytes: &[u8]) -> Result<(), &'static str> {
     // A comment in a key's file may have any encoding.
-    let text = decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
+    let text = decode_lossy(bytes);
     let text = text.trim_start();
     let is_key = |line: &str| !line.starts_with([' ', '\t']) && has_private_key(line);
     if is_binary_private_key(bytes) || is_structured_key(text) || (!is_document(text) && text.lines().any(is_key)) {

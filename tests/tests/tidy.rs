@@ -80,15 +80,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     (
         "node/net",
         "waifud-net",
-        &[
-            "waifud-cloudinit",
-            "waifud-common",
-            "waifud-consensus",
-            "waifud-mesh",
-            "waifud-model",
-            "waifud-storage",
-            "waifud-tasks",
-        ],
+        &["waifud-cloudinit", "waifud-common", "waifud-consensus", "waifud-mesh", "waifud-model", "waifud-tasks"],
     ),
     ("node/storage", "waifud-storage", &["waifud-common", "waifud-model", "waifud-tasks"]),
     ("consensus/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
@@ -159,7 +151,7 @@ const ALONE: &[(&str, &[&str])] = &[
     ("boringtun", &["waifud-mesh"]),
     ("prost", &["terraform-provider-waifud"]),
     ("redis", &["waifud-metadata"]),
-    ("ring", &["waifud-backup", "waifud-gossip", "waifud-metadata"]),
+    ("ring", &["waifud-backup", "waifud-gossip"]),
     ("rustic_core", &["waifud-backup"]),
     ("smoltcp", &["waifud-metadata"]),
 ];

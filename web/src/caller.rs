@@ -53,10 +53,15 @@ impl fmt::Display for Caller {
     }
 }
 
-fn label(text: &str) -> Option<(String, String)> {
-    let (key, value) = text.split_once('=')?;
-    let plain = |text| String::from_utf8(hex::decode(text).ok()?).ok();
-    Some((plain(key)?, plain(value)?))
+/// An invalid label must not be skipped: the scope would become wider.
+fn decode_labels<'a>(words: impl Iterator<Item = &'a str>) -> Option<BTreeMap<String, String>> {
+    let plain = |text: &str| String::from_utf8(hex::decode(text).ok()?).ok();
+    let mut labels = BTreeMap::new();
+    for word in words {
+        let (key, value) = word.split_once('=')?;
+        labels.insert(plain(key)?, plain(value)?);
+    }
+    Some(labels)
 }
 
 impl FromStr for Caller {
@@ -68,8 +73,7 @@ impl FromStr for Caller {
             let (role, actor) = (words.next()?, words.next()?);
             let role = [Role::Viewer, Role::Operator, Role::Admin].into_iter().find(|r| r.to_string() == role)?;
             let actor = actor.parse().ok()?;
-            // An invalid label must not be skipped: the scope would become wider.
-            let labels = words.map(label).collect::<Option<BTreeMap<_, _>>>()?;
+            let labels = decode_labels(words)?;
             Some(Self { actor, role, scope: Scope::new(labels.try_into().ok()?) })
         };
         parse().ok_or_else(|| CallerError(text.chars().take(80).collect()))

@@ -7,6 +7,7 @@ pub mod clock;
 pub mod files;
 pub mod nearest;
 pub mod rate;
+pub mod retry;
 pub mod shell;
 pub mod side_file;
 pub mod text;

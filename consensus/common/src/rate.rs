@@ -1,19 +1,14 @@
 //! Limits how often each of many callers may do something.
-//!
-//! This is the generic cell rate algorithm (ITU-T I.371). For each caller it stores one point in time, which every
-//! request moves forward by its share of a second, and which may not run too far ahead of the clock. The current time
-//! is an argument.
 
-use parking_lot::Mutex;
+use governor::{Quota, RateLimiter, clock::Clock, middleware::NoOpMiddleware, state::keyed::HashMapStateStore};
 use std::{
-    collections::HashMap,
     hash::Hash,
+    num::NonZeroU32,
     time::{Duration, Instant},
 };
 
-/// The maximum number of remembered callers; they take a few hundred kilobytes. A caller that was idle for long enough
-/// is equivalent to a new one, and is forgotten when space is needed.
-const CALLERS_MAX: usize = 4_096;
+/// With this many remembered callers, the idle ones are forgotten. They take a few hundred kilobytes.
+const CALLERS_KEPT: usize = 4_096;
 
 /// How many requests one caller may send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,72 +21,72 @@ pub struct Rate {
 
 /// Limits each caller to the same rate. `K` identifies a caller.
 #[derive(Debug)]
-pub struct Limiter<K> {
-    /// The time that one request uses up.
-    each: Duration,
-    /// The time that a whole burst uses up.
-    burst: Duration,
-    /// For each caller, the time until which its requests have used up its rate.
-    used_until: Mutex<HashMap<K, Instant>>,
-}
+pub struct Limiter<K: Clone + Eq + Hash>(RateLimiter<K, HashMapStateStore<K>, Now, NoOpMiddleware<Instant>>);
 
-impl<K: Eq + Hash> Limiter<K> {
-    pub fn new(rate: Rate) -> Self {
-        let each = Duration::from_secs(1) / rate.per_second.max(1);
-        Self { each, burst: each * rate.burst.max(1), used_until: Mutex::default() }
+impl<K: Clone + Eq + Hash> Limiter<K> {
+    /// `now` is an argument, because governor's own clock goes on while tokio's is paused.
+    pub fn new(rate: Rate, now: fn() -> Instant) -> Self {
+        let positive = |number| NonZeroU32::new(number).unwrap_or(NonZeroU32::MIN);
+        let quota = Quota::per_second(positive(rate.per_second)).allow_burst(positive(rate.burst));
+        Self(RateLimiter::hashmap_with_clock(quota, Now(now)))
     }
 
-    /// Counts one request at `now`. If the caller sends too many, the error is how long it should wait.
-    pub fn admit(&self, caller: K, now: Instant) -> Result<(), Duration> {
-        let mut used_until = self.used_until.lock();
-        if used_until.len() >= CALLERS_MAX && !used_until.contains_key(&caller) {
-            used_until.retain(|_, until| *until > now);
-            if used_until.len() >= CALLERS_MAX {
-                // All of them are sending requests now. That is no reason to refuse another one.
-                return Ok(());
-            }
+    /// Counts one request. If the caller sends too many, the error is how long it should wait.
+    pub fn admit(&self, caller: &K) -> Result<(), Duration> {
+        if self.0.len() >= CALLERS_KEPT {
+            self.0.retain_recent();
         }
-        let until = used_until.entry(caller).or_insert(now);
-        let next = (*until).max(now) + self.each;
-        match next.checked_duration_since(now + self.burst) {
-            Some(wait) if !wait.is_zero() => Err(wait),
-            _ => {
-                *until = next;
-                Ok(())
-            }
-        }
+        let now = self.0.clock().now();
+        self.0.check_key(caller).map_err(|refusal| refusal.wait_time_from(now))
+    }
+}
+
+#[derive(Debug)]
+struct Now(fn() -> Instant);
+
+impl Clock for Now {
+    type Instant = Instant;
+
+    fn now(&self) -> Instant {
+        (self.0)()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::cell::Cell;
+
+    thread_local!(static NOW: Cell<Instant> = Cell::new(Instant::now()));
+
+    fn limiter() -> Limiter<usize> {
+        Limiter::new(Rate { per_second: 10, burst: 3 }, || NOW.get())
+    }
 
     #[test]
     fn burst_passes_then_rate_limits_only_that_caller() {
-        let (limiter, start) = (Limiter::new(Rate { per_second: 10, burst: 3 }), Instant::now());
+        let limiter = limiter();
         for _ in 0..3 {
-            assert_eq!(limiter.admit(1, start), Ok(()));
+            assert_eq!(limiter.admit(&1), Ok(()));
         }
-        assert_eq!(limiter.admit(1, start), Err(Duration::from_millis(100)));
-        assert_eq!(limiter.admit(2, start), Ok(()));
-        let later = start + Duration::from_millis(100);
-        assert_eq!(limiter.admit(1, later), Ok(()));
-        assert!(limiter.admit(1, later).is_err());
+        assert_eq!(limiter.admit(&1), Err(Duration::from_millis(100)));
+        assert_eq!(limiter.admit(&2), Ok(()));
+        NOW.set(NOW.get() + Duration::from_millis(100));
+        assert_eq!(limiter.admit(&1), Ok(()));
+        assert!(limiter.admit(&1).is_err());
         // After a long pause there is one burst, and no more.
-        let much_later = start + Duration::from_secs(100);
-        assert_eq!((0..10).filter(|_| limiter.admit(1, much_later).is_ok()).count(), 3);
+        NOW.set(NOW.get() + Duration::from_secs(100));
+        assert_eq!((0..10).filter(|_| limiter.admit(&1).is_ok()).count(), 3);
     }
 
     #[test]
     fn idle_callers_are_forgotten_at_the_limit() {
-        let (limiter, start) = (Limiter::new(Rate { per_second: 10, burst: 3 }), Instant::now());
-        for caller in 0..CALLERS_MAX {
-            assert_eq!(limiter.admit(caller, start), Ok(()));
+        let limiter = limiter();
+        for caller in 0..CALLERS_KEPT {
+            assert_eq!(limiter.admit(&caller), Ok(()));
         }
-        assert_eq!(limiter.admit(CALLERS_MAX, start), Ok(()));
-        assert_eq!(limiter.used_until.lock().len(), CALLERS_MAX);
-        assert_eq!(limiter.admit(CALLERS_MAX, start + Duration::from_secs(1)), Ok(()));
-        assert_eq!(limiter.used_until.lock().len(), 1);
+        NOW.set(NOW.get() + Duration::from_secs(1));
+        assert_eq!(limiter.admit(&CALLERS_KEPT), Ok(()));
+        assert_eq!(limiter.0.len(), 1);
     }
 }

@@ -3,61 +3,38 @@
 //! A byte order mark decides between UTF-8 and UTF-16, and is removed. Text without a mark is UTF-8. Everything else,
 //! such as Windows-1252, is refused, because guessing would change letters silently.
 
-use std::{borrow::Cow, error::Error, fmt, str};
+use encoding_rs::UTF_8;
+use std::borrow::Cow;
 
 /// The bytes are not text in a supported encoding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TextError {
-    /// Neither UTF-8 nor marked as UTF-16.
-    NotUtf8 {
-        /// The first line with an invalid byte, from one.
-        line: usize,
-    },
-    /// Every second byte is zero, but there is no byte order mark.
-    UnmarkedUtf16,
-    /// An unpaired surrogate, or half a character at the end.
-    NotUtf16 {
-        /// The first line with an invalid character, from one.
-        line: usize,
-    },
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} is not UTF-8: save the file as UTF-8")]
+pub struct TextError {
+    /// The first line with an invalid character, from one.
+    pub line: usize,
 }
 
 impl TextError {
-    /// The line of the error, from one; none if the whole text is in the wrong encoding.
-    pub const fn line(&self) -> Option<usize> {
-        match self {
-            Self::NotUtf8 { line } | Self::NotUtf16 { line } => Some(*line),
-            Self::UnmarkedUtf16 => None,
-        }
+    fn at_first(invalid: char, text: &str) -> Self {
+        Self { line: 1 + text.chars().take_while(|c| *c != invalid).filter(|c| *c == '\n').count() }
     }
 }
 
-impl fmt::Display for TextError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotUtf8 { line } => write!(f, "line {line} is not UTF-8: save the file as UTF-8"),
-            Self::UnmarkedUtf16 => {
-                f.write_str("this looks like UTF-16 without a byte order mark: save the file as UTF-8")
-            }
-            Self::NotUtf16 { line } => write!(f, "line {line} is not valid UTF-16: save the file as UTF-8"),
-        }
-    }
-}
-
-impl Error for TextError {}
-
-/// Decodes a whole file or field. Line ends stay as they are; [`unix_lines`] changes them. Accepts only UTF-8 and UTF-16.
-/// The error names the line.
+/// Decodes a whole file or field. Line ends stay as they are; [`unix_lines`] changes them.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest).map(Cow::Borrowed),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes).map(Cow::Owned),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes).map(Cow::Owned),
-        [0, first, 0, second, ..] | [first, 0, second, 0, ..] if *first != 0 && *second != 0 => {
-            Err(TextError::UnmarkedUtf16)
-        }
-        _ => utf8(bytes).map(Cow::Borrowed),
-    }
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed { Err(TextError::at_first(char::REPLACEMENT_CHARACTER, &text)) } else { Ok(text) }
+}
+
+/// Like [`decode`], but invalid bytes become U+FFFD. It is for files whose comments may have any encoding.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
+}
+
+/// Like [`decode`], but refuses NUL. No parser checks a password, and one with NUL could never be typed.
+pub fn decode_secret(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let text = decode(bytes)?;
+    if text.contains('\0') { Err(TextError::at_first('\0', &text)) } else { Ok(text) }
 }
 
 /// The text with `\n` at the end of every line, also where it had `\r\n` or, as old Macs write it, `\r`.
@@ -91,23 +68,6 @@ pub fn false_space_near(text: &str, line: usize) -> Option<(usize, String)> {
     })
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, TextError> {
-    str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        TextError::NotUtf8 { line: 1 + before.iter().filter(|byte| **byte == b'\n').count() }
-    })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(bytes.len());
-    let broken = |text: &str| TextError::NotUtf16 { line: 1 + text.matches('\n').count() };
-    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(character.map_err(|_| broken(&text))?);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(broken(&text)) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,21 +87,15 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_line() {
-        assert_eq!(decode(b"a\nb\nK\xe4se"), Err(TextError::NotUtf8 { line: 3 }));
-        assert_eq!(decode(b"a\0b\0"), Err(TextError::UnmarkedUtf16));
-        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(TextError::NotUtf16 { line: 2 }));
-        assert_eq!(decode(b"\xff\xfe\x00\xd8a\0"), Err(TextError::NotUtf16 { line: 1 }));
+    fn errors_name_the_line_and_the_remedy() {
+        assert_eq!(decode(b"a\nb\nK\xe4se").unwrap_err().to_string(), "line 3 is not UTF-8: save the file as UTF-8");
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(TextError { line: 2 }));
     }
 
     #[test]
-    fn error_messages_name_the_line_and_the_remedy() {
-        let error = decode(b"a\nK\xe4se").unwrap_err();
-        assert_eq!(
-            (error.line(), error.to_string()),
-            (Some(2), "line 2 is not UTF-8: save the file as UTF-8".to_owned())
-        );
-        assert_eq!(TextError::UnmarkedUtf16.line(), None);
+    fn secret_in_utf_16_needs_a_mark() {
+        assert_eq!(decode_secret(b"\xff\xfea\0b\0").unwrap(), "ab");
+        assert_eq!(decode_secret(b"a\0b\0"), Err(TextError { line: 1 }));
     }
 
     #[test]

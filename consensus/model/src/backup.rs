@@ -17,7 +17,7 @@ use crate::{
     ids::{NodeId, VmId},
     name::{NodeName, TargetName, VmName},
     size::ByteSize,
-    storage::{At, Interval, Keep, Rule, ScheduleTarget, Times},
+    storage::{At, Interval, Keep, ScheduleRule, ScheduleTarget, Times},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -201,8 +201,8 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    pub fn rule(&self, zone: &TimeZone) -> Rule {
-        Rule::new(self.every, self.keep, self.at, self.verify_at, zone)
+    pub fn rule(&self, zone: &TimeZone) -> ScheduleRule {
+        ScheduleRule::new(self.every, self.keep, self.at, self.verify_at, zone)
     }
 }
 

@@ -112,8 +112,8 @@ pub struct Misfit {
 }
 
 impl Ability {
-    const fn misfit(self) -> (&'static str, &'static str) {
-        match self {
+    fn misfit(self) -> Misfit {
+        let (field, why) = match self {
             Self::Tpm => {
                 ("tpm", "cannot give a guest a TPM: that needs x86_64, and the packages swtpm and swtpm-tools")
             }
@@ -123,7 +123,8 @@ impl Ability {
             Self::Nested => ("nested", "has nested virtualisation off: load kvm_intel or kvm_amd with nested=1"),
             Self::SharedDirs => ("devices", "cannot share directories: install virtiofsd"),
             Self::NetRate => ("net_rate", "cannot limit the rate of a network card: its kernel has no sch_sfq"),
-        }
+        };
+        Misfit { field, why: why.to_owned() }
     }
 }
 
@@ -155,9 +156,9 @@ impl Host {
             Ability::NetRate => hardware.net_rate.get().is_some(),
         };
         let lacking = self.abilities.lacks.iter().filter(needs).map(|ability| ability.misfit());
-        let lacking = lacking.map(|(field, why)| (field, why.to_owned()));
         let unknown = hardware.devices.iter().filter(|name| !self.devices.contains_key(*name));
-        let unknown = unknown.map(|name| ("devices", format!("has no device {name}; see waifuctl device list")));
+        let unknown = unknown
+            .map(|name| Misfit { field: "devices", why: format!("has no device {name}; see waifuctl device list") });
         let ignored = hardware.cards().filter_map(|(bridge, vlans)| {
             let wanted = vlans?.all();
             let why = match self.abilities.vlans.get(bridge) {
@@ -169,8 +170,8 @@ impl Host {
                     format!("does not carry VLAN {missing} out of {bridge}: bridge vlan add dev UPLINK vid {missing}")
                 }
             };
-            Some(("vlans", why))
+            Some(Misfit { field: "vlans", why })
         });
-        lacking.chain(unknown).chain(ignored).map(|(field, why)| Misfit { field, why }).collect()
+        lacking.chain(unknown).chain(ignored).collect()
     }
 }

@@ -13,7 +13,7 @@ mod times;
 pub use ahead::{Ahead, Lead};
 pub use history::{Deletion, DiskHistory, DiskSet, Identity, Orphans, Replacement, Restore};
 pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
-pub use rule::{KeepRule, Rule, Schedules, Zones};
+pub use rule::{KeepRule, ScheduleRule, Schedules, Zones};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget, describe};
 pub use terms::Terms;
 pub use times::{At, Times};

@@ -5,6 +5,7 @@ use crate::{
     raft::{applied, types::SnapshotMeta},
     state,
 };
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use rusqlite::{Connection, OpenFlags};
 use std::{
     fs::{self, File},
@@ -98,10 +99,9 @@ pub(crate) fn read_only(path: &Path) -> Result<Connection, DatabaseError> {
     Connection::open_with_flags(immutable_uri(path), flags).map_err(DatabaseError::sqlite("open a snapshot"))
 }
 
-/// The `file:` URI of a path for SQLite (<https://sqlite.org/uri.html>). Three characters must be escaped.
+/// The `file:` URI of a path for SQLite (<https://sqlite.org/uri.html>).
 pub(super) fn immutable_uri(path: &Path) -> String {
-    let path = path.to_string_lossy().replace('%', "%25").replace('?', "%3f").replace('#', "%23");
-    format!("file:{path}?immutable=1")
+    format!("file:{}?immutable=1", percent_encode(path.as_os_str().as_encoded_bytes(), NON_ALPHANUMERIC))
 }
 
 /// BLAKE3 of a whole file.

@@ -9,10 +9,11 @@
 //! (`request_id::detached`). Work that repeats runs under `Periodic`: a round says when the next one is due, or that only a
 //! wake-up starts it. The driver backs off after failures, and keeps the last result for the doctor and the metrics.
 
+pub mod faults;
 mod periodic;
 mod record;
 mod registry;
 
-pub use periodic::{LastRound, Next, Periodic, RoundError, Work, backoff};
+pub use periodic::{LastRound, Next, Periodic, RoundError, Work};
 pub use record::{End, Kind, Object, Outcome, Record};
 pub use registry::{Cancelled, Task, Tasks};

@@ -15,7 +15,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
 };
-use waifud_common::{causes::chain, clock::Clock};
+use waifud_common::{causes::chain, clock::Clock, retry::backoff};
 use waifud_model::time::Timestamp;
 
 pub type RoundError = Box<dyn Error + Send + Sync>;
@@ -59,11 +59,6 @@ pub struct Work {
     first_retry: Duration,
     pace: Duration,
     signals: Vec<Box<dyn Signal>>,
-}
-
-/// The pause after some failures in a row: `first` after one, then twice as long each time, up to `most`.
-pub fn backoff(first: Duration, most: Duration, failures: u32) -> Duration {
-    first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(most)
 }
 
 impl Periodic {

@@ -154,9 +154,9 @@ impl Forward {
     }
 }
 
-pub(crate) struct Rule;
+pub(crate) struct RuleResource;
 
-impl Resource for Rule {
+impl Resource for RuleResource {
     const NAME: &str = "waifud_rule";
     const ABOUT: &str = "A rule of the firewall. It has either `isolate` alone, or `to` and `ports`. Import it by its `id` or its `text`.";
 
@@ -233,7 +233,7 @@ impl Resource for Rule {
     }
 }
 
-impl Rule {
+impl RuleResource {
     async fn remove(job: &Job, prior: &Object, dry_run: bool) -> Result<()> {
         let claims = job.claims.lock().await;
         let found = Self::find(job, text(prior, "id")).await?;
@@ -309,8 +309,11 @@ mod tests {
 
     #[test]
     fn empty_source_does_not_open_a_port() {
-        let validate =
-            |from| Rule::validate(&config::<Rule>(json!({ "to": { "app": "db" }, "ports": "5432", "from": from })));
+        let validate = |from| {
+            RuleResource::validate(&config::<RuleResource>(
+                json!({ "to": { "app": "db" }, "ports": "5432", "from": from }),
+            ))
+        };
         assert!(validate(json!({})).is_err());
         assert!(validate(json!(null)).is_ok() && validate(json!({ "app": "web" })).is_ok());
     }

@@ -4,7 +4,7 @@
 
 use crate::{
     data,
-    network::{Forward, Rule},
+    network::{Forward, RuleResource},
     protocol::{
         Applied, Attribute, Capabilities, Change, Checked, Diagnostic, DynamicValue, Import, Imported,
         ImportedResource, Named, Planned, Read, Refresh, Schema, Schemas, Upgrade, WithValue,
@@ -57,7 +57,7 @@ impl Service {
                     Vm::NAME => self.about::<Vm>(method, request).await,
                     Template::NAME => self.about::<Template>(method, request).await,
                     Forward::NAME => self.about::<Forward>(method, request).await,
-                    Rule::NAME => self.about::<Rule>(method, request).await,
+                    RuleResource::NAME => self.about::<RuleResource>(method, request).await,
                     _ => Ok(None),
                 };
             }
@@ -235,7 +235,7 @@ pub(crate) fn schemas() -> Schemas {
                  default context, or at the local socket.";
     Schemas {
         provider: Some(Schema::new(about, options)),
-        resources: [of::<Vm>(), of::<Template>(), of::<Forward>(), of::<Rule>()].into(),
+        resources: [of::<Vm>(), of::<Template>(), of::<Forward>(), of::<RuleResource>()].into(),
         data_sources: data::schemas().into(),
         capabilities: Some(Capabilities { plan_destroy: true }),
     }

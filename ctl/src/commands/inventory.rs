@@ -13,6 +13,7 @@ use waifud_api::{
     filter::{Filter, FilterError},
     vm::Vm,
 };
+use waifud_common::shell::quote;
 use waifud_model::{observed::VmState, vm::Phase};
 
 /// How many VMs' users and instances to request in parallel.
@@ -75,8 +76,7 @@ async fn variables(context: &Context, vm: &Vm, options: &SshOptions) -> Result<V
     target.through.take_if(|_| !vm.hardware.cluster_card);
     let line = target.line(&[], &[]);
     // Ansible adds the program and the address, and splits the rest as a shell does.
-    let words: Vec<_> =
-        line[1..line.len() - 1].iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
+    let words: Vec<_> = line[1..line.len() - 1].iter().map(|word| quote(word)).collect();
     let labels: Map<_, _> = vm.labels.iter().map(|(key, value)| (key.to_string(), literal(value))).collect();
     let mut variables = json!({
         "ansible_ssh_common_args": literal(words.join(" ")),

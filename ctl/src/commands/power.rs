@@ -103,16 +103,21 @@ impl Verb {
         }
     }
 
-    /// The words for the operation in progress, and for its result.
-    const fn progress_texts(self) -> (&'static str, &'static str) {
+    const fn progress_texts(self) -> ProgressTexts {
         match self {
-            Self::Start => ("starting", "is running"),
-            Self::Stop(_) => ("stopping", "is stopped"),
-            Self::Reboot(_) => ("rebooting", "is running again"),
-            Self::Pause => ("pausing", "is paused"),
-            Self::Resume => ("resuming", "is running again"),
+            Self::Start => ProgressTexts { doing: "starting", done: "is running" },
+            Self::Stop(_) => ProgressTexts { doing: "stopping", done: "is stopped" },
+            Self::Reboot(_) => ProgressTexts { doing: "rebooting", done: "is running again" },
+            Self::Pause => ProgressTexts { doing: "pausing", done: "is paused" },
+            Self::Resume => ProgressTexts { doing: "resuming", done: "is running again" },
         }
     }
+}
+
+/// The words for an operation in progress, and for its result.
+struct ProgressTexts {
+    doing: &'static str,
+    done: &'static str,
 }
 
 pub(crate) async fn start(context: &Context, args: &Args) -> Result<(), Failure> {
@@ -190,7 +195,7 @@ async fn settle(context: &Context, vm: Vm, verb: Verb) -> Result<(), Failure> {
         context.hint(&goal.follow(&vm.name));
         return Ok(());
     }
-    let (doing, done) = verb.progress_texts();
+    let ProgressTexts { doing, done } = verb.progress_texts();
     let clock = context.progress.phase(&format!("{doing} {}", vm.name));
     let (begun, mut hinted) = (Instant::now(), false);
     let timeout = context.timeout.unwrap_or(wait::timeout(context) + verb.grace());

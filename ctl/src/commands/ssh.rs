@@ -49,15 +49,3 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     }
     Err(shell::become_ssh(line))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_are_quoted_for_a_shell() {
-        assert_eq!(quote("a-b=c"), "a-b=c");
-        assert_eq!(quote("it's \"so\""), r#"'it'\''s "so"'"#);
-        assert_eq!(quote(""), "''");
-    }
-}

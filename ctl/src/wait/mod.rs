@@ -41,6 +41,7 @@ use waifud_api::{
     time::Time,
     vm::Vm,
 };
+use waifud_common::retry::backoff;
 use waifud_model::{
     observed::VmState,
     vm::{Desired, Phase},
@@ -161,7 +162,7 @@ async fn watch(
     let deadline = start + timeout;
     let before = (vm.desired, vm.generation);
     let mut events = std::pin::pin!(context.client.event_stream(None));
-    let mut pause = FIRST_PAUSE;
+    let mut looks = 0;
     let mut failing_since = None;
     let mut reported = None;
     let (mut was_silent, mut is_first) = (false, true);
@@ -248,8 +249,8 @@ async fn watch(
                 };
             return Err(Failure::ended(Exit::TimedOut, message, goal.follow(&vm.name)));
         }
-        let next_look = (Instant::now() + pause).min(deadline);
-        pause = (pause * 2).min(LAST_PAUSE);
+        looks += 1;
+        let next_look = (Instant::now() + backoff(FIRST_PAUSE, LAST_PAUSE, looks)).min(deadline);
         tokio::select! {
             () = tokio::time::sleep_until(next_look) => {}
             // A broken event stream is ignored; polling continues.

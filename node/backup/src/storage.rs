@@ -16,6 +16,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::runtime::Runtime;
@@ -220,7 +221,12 @@ impl Storage {
         // The short retries. Packs are moved only by long jobs; for the rest, a person may wait.
         let most = if kind == Kind::Pack { 5 } else { 4 };
         let begun = Instant::now();
-        let mut pause = self.timing.pause;
+        let mut pauses = ExponentialBuilder::new()
+            .with_min_delay(self.timing.pause)
+            .with_max_delay(PAUSE_MAX)
+            .with_factor(4.0)
+            .without_max_times()
+            .build();
         let mut attempt = 1;
         loop {
             control.check()?;
@@ -238,9 +244,9 @@ impl Storage {
                     return result;
                 }
             }
+            let pause = pauses.next().unwrap_or(PAUSE_MAX);
             let wait = patience.map_or(pause, |left| pause.max(advice.retry_after).min(left));
             control.wait_until(Instant::now() + wait)?;
-            pause = (pause * 4).min(PAUSE_MAX);
             attempt += 1;
         }
     }

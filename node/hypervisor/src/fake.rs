@@ -41,10 +41,8 @@ use waifud_model::{
     name::{Names, VmName},
     size::ByteSize,
 };
-use waifud_storage::{
-    faults::Faults,
-    volumes::{fake::FakeVolumes, fake_files::FakeFiles},
-};
+use waifud_storage::volumes::{fake::FakeVolumes, fake_files::FakeFiles};
+use waifud_tasks::faults::Faults;
 
 /// The same deadline as the real libvirt implementation.
 const DEADLINE: Duration = Duration::from_secs(25);

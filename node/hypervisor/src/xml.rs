@@ -292,7 +292,7 @@ const fn boot_device(device: BootDevice) -> &'static str {
 }
 
 fn scsi(spec: &DomainSpec) -> bool {
-    drive(spec).1 == SCSI || spec.disk_bus == DiskBus::Scsi
+    drive(spec).bus == SCSI || spec.disk_bus == DiskBus::Scsi
 }
 
 /// Checks that XML can represent the text.

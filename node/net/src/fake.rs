@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 use waifud_model::{ids::VmId, lease::LASTS, vm::Mac};
-use waifud_storage::faults::Faults;
+use waifud_tasks::faults::Faults;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NetworkOp {

@@ -4,7 +4,7 @@
 use super::{
     docker,
     layout::{NETWORK, NetworkLayout},
-    nftables::{self, Family, Rule},
+    nftables::{self, Family, NftRule},
     ports::Port,
     router,
 };
@@ -121,7 +121,7 @@ pub(super) fn unfiltered(ports: &[Port]) -> io::Result<Vec<Port>> {
 
 /// libvirt adds a rule that jumps to a chain for each interface (`nwfilter_ebiptables_driver.c`): `libvirt-I-vnet0`,
 /// or `libvirt-J-vnet0` while it replaces the first.
-fn is_filtered(rules: &[Rule], port: &Port) -> bool {
+fn is_filtered(rules: &[NftRule], port: &Port) -> bool {
     let chains = ["I", "J"].map(|letter| format!("libvirt-{letter}-{}", port.interface));
     rules.iter().flat_map(|rule| &rule.jumps).any(|jump| chains.contains(jump))
 }
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn interface_is_filtered_when_a_rule_jumps_to_its_chain() {
-        let rule = |jump: &str| Rule { handle: 1, jumps: vec![jump.to_owned()] };
+        let rule = |jump: &str| NftRule { handle: 1, jumps: vec![jump.to_owned()] };
         let port = Port { interface: "vnet1".to_owned(), is_ours: true };
         assert!(is_filtered(&[rule("libvirt-O-vnet1"), rule("libvirt-I-vnet1")], &port));
         assert!(is_filtered(&[rule("libvirt-J-vnet1")], &port));

@@ -42,7 +42,7 @@ pub(super) enum Family {
 
 /// The parts of a rule that we need.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rule {
+pub(super) struct NftRule {
     /// Its number in its table. If a table is recreated, its rules are numbered again, in order.
     pub(super) handle: u64,
     pub(super) jumps: Vec<String>,
@@ -103,7 +103,7 @@ async fn listen(protocol: isize, group: u32, kinds: &[u16], heard: &watch::Sende
 }
 
 /// The rules of a table; empty if there is no such table.
-pub(super) fn rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
+pub(super) fn rules(family: Family, table: &str) -> io::Result<Vec<NftRule>> {
     // A change of any table interrupts the reading, and libvirt makes many when a guest starts.
     let is_interrupted =
         |read: &io::Result<_>| read.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::Interrupted);
@@ -111,7 +111,7 @@ pub(super) fn rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
     whole.unwrap_or_else(|| read_rules(family, table))
 }
 
-fn read_rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
+fn read_rules(family: Family, table: &str) -> io::Result<Vec<NftRule>> {
     // The name with its terminating zero, padded to four bytes.
     let mut name = [table.as_bytes(), &[0]].concat();
     let length = u16::try_from(name.len().saturating_add(4)).map_err(io::Error::other)?;
@@ -122,7 +122,7 @@ fn read_rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
         // Old kernels return the rules of all tables.
         if attribute(rule, 1).and_then(text).as_deref() == Some(table) {
             let handle = attribute(rule, 3).and_then(|handle| handle.try_into().ok()).map_or(0, u64::from_be_bytes);
-            rules.push(Rule { handle, jumps: attribute(rule, 4).map(jumps).unwrap_or_default() });
+            rules.push(NftRule { handle, jumps: attribute(rule, 4).map(jumps).unwrap_or_default() });
         }
     })?;
     Ok(rules)

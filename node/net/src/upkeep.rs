@@ -15,7 +15,7 @@ use super::{
     layout::{NETWORK, NetworkLayout},
     libvirt::{Remembered, Setup, find, is_elsewhere, reserved, route, set_up, update_in},
     missing::{Missing, dnsmasq_runs, exists, on_host, unfiltered},
-    nftables::{self, Family, Rule},
+    nftables::{self, Family, NftRule},
     ports::{self, Port},
     router,
 };
@@ -87,7 +87,7 @@ pub(super) struct Upkeep {
     /// to exist.
     is_elsewhere: bool,
     /// The rules of our own tables, as they were when last written.
-    rules: Vec<Rule>,
+    rules: Vec<NftRule>,
     /// The guests' interfaces, and when each was first seen.
     ports: BTreeMap<Port, Instant>,
     /// The generation of the packet filter at which its last check found nothing missing.
@@ -296,7 +296,7 @@ fn names(ports: &[Port]) -> Vec<String> {
 }
 
 /// The rules of both our tables.
-fn own_rules() -> Result<Vec<Rule>, NetworkError> {
+fn own_rules() -> Result<Vec<NftRule>, NetworkError> {
     let tables = [Family::Inet, Family::Bridge].map(|family| nftables::rules(family, firewall::TABLE));
     let tables: io::Result<Vec<_>> = tables.into_iter().collect();
     Ok(tables.map_err(unreadable)?.concat())

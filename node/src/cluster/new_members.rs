@@ -27,6 +27,7 @@ use std::{
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use waifud_api::{headers::APPLIED, node::Node, paths};
+use waifud_common::retry::backoff;
 use waifud_gossip::{Peer, PeerTable, membership::Gossip, peers::Peers};
 use waifud_model::{command::Actor, ids::NodeId, scope::Scope, token::Role};
 use waifud_web::{caller::Caller, forwarder::Forwarder as _};
@@ -56,7 +57,7 @@ pub(crate) fn file(cluster: &Path) -> PathBuf {
 pub(crate) async fn search(gossip: Gossip, file: PathBuf, stop: CancellationToken) {
     let peers = gossip.peers();
     let mut unknown_nodes = peers.unknown_nodes();
-    let mut pause = AGAIN;
+    let mut rounds = 1;
     let meeting = async {
         loop {
             let has_unknown_ca = tokio::select! {
@@ -81,10 +82,9 @@ pub(crate) async fn search(gossip: Gossip, file: PathBuf, stop: CancellationToke
             if let Some(members) = newest(&gossip).await {
                 peers.introduce(members);
             }
-            pause =
-                if unknown_nodes.borrow().is_empty() && !has_unknown_ca { AGAIN } else { (pause * 2).min(AGAIN_MAX) };
+            rounds = if unknown_nodes.borrow().is_empty() && !has_unknown_ca { 1 } else { rounds + 1 };
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff(AGAIN, AGAIN_MAX, rounds)) => {}
                 // Both start another round at once. If the endpoint is gone, that round ends the loop.
                 _ = unknown_nodes.changed() => {}
                 () = appears(&file) => {}

@@ -9,7 +9,7 @@ use tokio::{sync::watch, time::sleep};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_consensus::Handle;
-use waifud_control::ports::{PoolReadings, Probe};
+use waifud_control::ports::{Diagnosis, PoolReadings, Probe};
 use waifud_gossip::membership::Gossip;
 use waifud_model::{
     command::Command,
@@ -20,7 +20,7 @@ use waifud_model::{
     size::ByteSize,
     storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
 };
-use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
+use waifud_storage::volumes::{CHAIN_MAX, MissingRight, PoolStatus};
 use waifud_tasks::{Next, Periodic, RoundError};
 use waifud_vms::jobs::{Jobs, Problem};
 
@@ -279,7 +279,7 @@ impl Probe for PoolMonitor {
                 findings.extend(judge_leftovers(self.jobs.pools.holders(), &nodes));
                 findings.extend(judge_namesakes(me, &nodes));
                 findings.extend(vms.iter().filter_map(|vm| {
-                    let (seen, remedy) = self.jobs.danger(vm.id)?;
+                    let Diagnosis { seen, remedy } = self.jobs.danger(vm.id)?;
                     Some(Finding::wrong(Check::Other, format!("VM {}: {seen}", vm.name), "it may lose data", remedy))
                 }));
                 for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
@@ -299,7 +299,7 @@ impl Probe for PoolMonitor {
 pub(crate) struct FenceProbe {
     pub(crate) jobs: Arc<Jobs>,
     /// What the last attempt has found. One that takes too long for the doctor counts the next time.
-    pub(crate) missing: Arc<Mutex<Option<(String, String)>>>,
+    pub(crate) missing: Arc<Mutex<Option<MissingRight>>>,
 }
 
 #[async_trait]
@@ -319,7 +319,9 @@ impl Probe for FenceProbe {
         let missing = self.missing.lock().clone();
         let means = "a VM on Ceph may not start after a failover or a crash";
         Vec::from_iter(
-            missing.map(|(seen, remedy)| Finding::wrong(Check::Other, seen, means, remedy).about(self.topic())),
+            missing.map(|MissingRight { seen, remedy }| {
+                Finding::wrong(Check::Other, seen, means, remedy).about(self.topic())
+            }),
         )
     }
 }

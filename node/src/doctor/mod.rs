@@ -36,7 +36,7 @@ use tokio::{net::UdpSocket, sync::watch};
 use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_common::{causes::chain, clock::timestamp, files};
 use waifud_consensus::{Handle, Liveness};
-use waifud_control::ports::{DiskSpace, Doctor, HostReadings, Probe};
+use waifud_control::ports::{AcknowledgedWarning, DiskSpace, Doctor, HostReadings, Probe};
 use waifud_gossip::identity::Identity;
 use waifud_hypervisor::{Hypervisor, read_only_rules};
 use waifud_metadata::cache::Cache;
@@ -207,14 +207,18 @@ impl NodeDoctor {
 
 #[async_trait]
 impl Doctor for NodeDoctor {
-    async fn acknowledged(&self) -> std::io::Result<Vec<(String, String)>> {
+    async fn acknowledged(&self) -> std::io::Result<Vec<AcknowledgedWarning>> {
         let file = Layout::new(&self.data_dir).cluster().acknowledged();
-        Ok(tokio::task::spawn_blocking(move || side_files::ACKNOWLEDGED.read_json(&file)).await??.unwrap_or_default())
+        let pairs: Option<Vec<(String, String)>> =
+            tokio::task::spawn_blocking(move || side_files::ACKNOWLEDGED.read_json(&file)).await??;
+        Ok(pairs.into_iter().flatten().map(|(check, seen)| AcknowledgedWarning { check, seen }).collect())
     }
 
-    async fn acknowledge(&self, warnings: Vec<(String, String)>) -> std::io::Result<()> {
+    async fn acknowledge(&self, warnings: Vec<AcknowledgedWarning>) -> std::io::Result<()> {
+        // 0.4.0 reads the file as pairs.
+        let pairs = Vec::from_iter(warnings.into_iter().map(|warning| (warning.check, warning.seen)));
         let file = Layout::new(&self.data_dir).cluster().acknowledged();
-        tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&warnings)?)).await?
+        tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&pairs)?)).await?
     }
 
     async fn examine(&self) -> Vec<Finding> {

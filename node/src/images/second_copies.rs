@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
-use waifud_common::causes::chain;
+use waifud_common::{causes::chain, retry::backoff};
 use waifud_consensus::{Handle, ReadError};
 use waifud_control::ports::ImageCopies;
 use waifud_gossip::membership::{Gossip, NodeObservations};
@@ -45,8 +45,8 @@ pub(crate) struct ImageCopier {
 struct Missing {
     /// Since when some node could copy it.
     since: Instant,
-    /// The pause after this node's last attempt, and its end. `None` if no attempt has failed.
-    pause: Option<(Duration, Instant)>,
+    /// How many of this node's attempts have failed, and the end of the pause after the last. `None` if none has.
+    pause: Option<(u32, Instant)>,
 }
 
 /// What was last read from the state.
@@ -142,8 +142,8 @@ impl Missing {
         } else {
             tracing::debug!(%template, %version, error, "could not copy an image that only one node has");
         }
-        let pause = self.pause.map_or(FIRST_PAUSE, |(last, _)| (last * 2).min(LONGEST_PAUSE));
-        self.pause = Some((pause, Instant::now() + pause));
+        let failures = self.pause.map_or(1, |(failures, _)| failures + 1);
+        self.pause = Some((failures, Instant::now() + backoff(FIRST_PAUSE, LONGEST_PAUSE, failures)));
     }
 }
 

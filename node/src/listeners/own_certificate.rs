@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use waifud_common::text::decode;
+use waifud_common::text::decode_lossy;
 use waifud_tasks::{Next, Periodic};
 use x509_parser::certificate::X509Certificate;
 
@@ -94,7 +94,7 @@ pub(crate) fn read([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey
     let text = |path: &PathBuf| {
         let bytes = fs::read(path).map_err(|error| Unusable::Read(path.clone(), error))?;
         // The text around the blocks may be in any encoding.
-        Ok(decode(&bytes).map(|text| text.as_bytes().to_vec()).unwrap_or_else(|_| bytes.clone()))
+        Ok(decode_lossy(&bytes).into_owned().into_bytes())
     };
     let chain: Option<Vec<_>> = CertificateDer::pem_slice_iter(&text(certificate)?).map(Result::ok).collect();
     let chain =

@@ -3,7 +3,6 @@
 //! This crate knows neither the cluster nor libvirt, and is tested without them. Its callers decide what may be used or
 //! deleted, and provide the connections to other nodes.
 
-pub mod faults;
 pub mod images;
 pub mod mounts;
 pub mod owner;

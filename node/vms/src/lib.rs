@@ -5,6 +5,7 @@ pub mod ahead;
 pub mod backups;
 pub mod console;
 mod failover;
+mod for_api;
 mod import;
 pub mod jobs;
 pub mod leases;

@@ -52,7 +52,7 @@ async fn node_must_have_the_labels(cluster: &Cluster) -> Result<()> {
     ctl(cluster, "backup create picky")?;
     ctl(cluster, "node label n3 room-")?;
     shows(cluster, "doctor", "picky needs a node with the label room=a").await?;
-    refused(cluster, "backup restore picky --as twin", "waifuctl node label n1 room='a'")?;
+    refused(cluster, "backup restore picky --as twin", "waifuctl node label n1 room=a")?;
     ctl(cluster, "node label n1 room=a")?;
     ctl(cluster, "backup restore picky --yes")?;
     assert_eq!(vm(cluster, "picky").await?.node.as_str(), "n1");

@@ -199,6 +199,13 @@ pub enum ProblemCode {
     Other,
 }
 
+struct Facts {
+    text: &'static str,
+    status: u16,
+    exit: Exit,
+    title: &'static str,
+}
+
 impl ProblemCode {
     /// All codes that a server of this version sends.
     pub const ALL: [Self; 39] = [
@@ -243,9 +250,9 @@ impl ProblemCode {
         Self::Internal,
     ];
 
-    /// The fixed properties of each code in one table: text, HTTP status, exit status, and title.
-    const fn facts(self) -> (&'static str, u16, Exit, &'static str) {
-        match self {
+    /// The fixed properties of each code in one table.
+    const fn facts(self) -> Facts {
+        let (text, status, exit, title) = match self {
             Self::Invalid => ("invalid", 400, Exit::Usage, "The request is not valid"),
             Self::UnsupportedMedia => ("unsupported_media", 415, Exit::Usage, "This media type is not supported here"),
             Self::TooLarge => ("too_large", 413, Exit::Failed, "The request is too large"),
@@ -286,24 +293,25 @@ impl ProblemCode {
             Self::NotInitialised => ("not_initialised", 503, Exit::Failed, "The node is in no cluster yet"),
             Self::Internal => ("internal", 500, Exit::Failed, "Something went wrong in the server"),
             Self::Other => ("other", 500, Exit::Failed, "A problem that this client does not know"),
-        }
+        };
+        Facts { text, status, exit, title }
     }
 
     pub const fn as_str(self) -> &'static str {
-        self.facts().0
+        self.facts().text
     }
 
     pub const fn status(self) -> u16 {
-        self.facts().1
+        self.facts().status
     }
 
     /// The exit status of a command that ends with this code.
     pub const fn exit(self) -> Exit {
-        self.facts().2
+        self.facts().exit
     }
 
     pub const fn title(self) -> &'static str {
-        self.facts().3
+        self.facts().title
     }
 
     /// The URI for `type`. It is a URN, so it cannot be fetched.

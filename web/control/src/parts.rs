@@ -1,7 +1,10 @@
 //! What all decisions share: the replicated state, the ports, and what this node remembers between two rounds.
 
 use crate::{
-    ports::{Backups, Clock, Doctor, Downloads, Images, NodeSeen, Observed, Observer, Random, Reconciler, Storage},
+    ports::{
+        BackupTargets, Backups, Clock, DiskStatus, Doctor, Downloads, Failovers, Images, Moves, NodeSeen, Observed,
+        Observer, Random, Reconciler,
+    },
     power::Power,
     templates::upstreams::Upstreams,
 };
@@ -28,9 +31,11 @@ pub struct Parts {
     pub downloads: Arc<dyn Downloads>,
     /// This node's settings for the catalog and for refreshes, and what it remembers of them.
     pub upstreams: Arc<Upstreams>,
-    /// The snapshots and jobs of this node's VMs.
-    pub storage: Arc<dyn Storage>,
+    pub disk_status: Arc<dyn DiskStatus>,
+    pub moves: Arc<dyn Moves>,
+    pub failovers: Arc<dyn Failovers>,
     pub backups: Arc<dyn Backups>,
+    pub backup_targets: Arc<dyn BackupTargets>,
     pub reconciler: Arc<dyn Reconciler>,
     pub power: Arc<Power>,
     /// This node's running and finished tasks.

@@ -33,6 +33,13 @@ pub(super) struct Config<'a> {
     comments: Vec<&'a str>,
 }
 
+/// A setting such as `scsi0: local:vm-100-disk-0`, whose kind is `scsi`.
+struct DriveSetting<'a> {
+    kind: &'static str,
+    key: &'a str,
+    value: &'a str,
+}
+
 struct Drive<'a> {
     name: DiskName,
     /// Its volume and options, as in `local-lvm:vm-100-disk-0,size=32G`.
@@ -197,8 +204,10 @@ impl<'a> Config<'a> {
         ))
     }
 
-    fn all_drives(&self) -> impl Iterator<Item = (&'static str, &'a str, &'a str)> {
-        DRIVES.into_iter().flat_map(|kind| self.numbered(kind).into_iter().map(move |(key, value)| (kind, key, value)))
+    fn all_drives(&self) -> impl Iterator<Item = DriveSetting<'a>> {
+        DRIVES
+            .into_iter()
+            .flat_map(|kind| self.numbered(kind).into_iter().map(move |(key, value)| DriveSetting { kind, key, value }))
     }
 
     pub(super) fn boot_order(&self) -> impl Iterator<Item = &'a str> {
@@ -228,8 +237,8 @@ impl<'a> Config<'a> {
 
     /// The drives with disks, the boot disk first.
     fn drives(&self) -> Vec<Drive<'a>> {
-        let with_disk = self.all_drives().filter(|(.., value)| option(value, "media") != Some("cdrom"));
-        let drives = with_disk.filter_map(|(kind, key, value)| {
+        let with_disk = self.all_drives().filter(|drive| option(drive.value, "media") != Some("cdrom"));
+        let drives = with_disk.filter_map(|DriveSetting { kind, key, value }| {
             let controller = match (kind, self.get("scsihw").unwrap_or("lsi")) {
                 ("scsi", model) if !model.starts_with("virtio") => Device::Other(format!("the controller {model}")),
                 _ => Device::Same(kind.parse().ok()?),

@@ -143,7 +143,7 @@ impl Span {
             return Err(self.damaged("a description of a VM has at most 16 MiB"));
         }
         let bytes = self.read_at(0, self.len)?;
-        let text = waifud_common::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+        let text = waifud_common::text::decode_lossy(&bytes);
         Ok(waifud_common::text::unix_lines(&text).into_owned())
     }
 

@@ -25,7 +25,7 @@ use rates::Rates;
 use std::{ops::Deref, sync::Arc};
 use waifud_control::{
     Control,
-    ports::{CaGenerator, Consoles, Disks, Domains, GuestAgents, HostHardware, JoinTokens},
+    ports::{CaGenerator, Consoles, DiskCopier, Disks, Domains, GuestAgents, HostHardware, JoinTokens, Snapshots},
 };
 use waifud_model::ids::NodeId;
 
@@ -40,6 +40,8 @@ pub struct Parts {
     pub version: &'static str,
     pub forwarder: Arc<dyn Forwarder>,
     pub disks: Arc<dyn Disks>,
+    pub disk_copier: Arc<dyn DiskCopier>,
+    pub snapshots: Arc<dyn Snapshots>,
     /// This node's libvirt domains that are no VMs.
     pub domains: Arc<dyn Domains>,
     pub hardware: Arc<dyn HostHardware>,

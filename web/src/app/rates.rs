@@ -30,17 +30,17 @@ pub struct Rates {
 
 impl Default for Rates {
     fn default() -> Self {
-        Self { callers: Limiter::new(CALLER), anonymous: Limiter::new(ANONYMOUS) }
+        let now = || Instant::now().into_std();
+        Self { callers: Limiter::new(CALLER, now), anonymous: Limiter::new(ANONYMOUS, now) }
     }
 }
 
 impl Rates {
     /// Counts one request. The error is how long the client should wait.
     pub(crate) fn admit(&self, who: RateKey) -> Result<(), Duration> {
-        let now = Instant::now().into_std();
         match who {
-            RateKey::Caller(actor) => self.callers.admit(actor, now),
-            RateKey::Anonymous(address) => self.anonymous.admit(address, now),
+            RateKey::Caller(actor) => self.callers.admit(&actor),
+            RateKey::Anonymous(address) => self.anonymous.admit(&address),
         }
     }
 }

@@ -38,7 +38,7 @@ use waifud_tasks::{Kind, Object};
 
 /// Needs no quorum. Without one, only the node's log and its tasks show who has read the disk.
 pub(crate) async fn of_vm(app: &App, caller: &Caller, vm: &Vm, query: &ExportQuery) -> Result<(u64, Upload), Failure> {
-    if app.storage.is_moving(vm) {
+    if app.moves.is_moving(vm) {
         return Err(about(vm, Reject::Migrating(vm.id)));
     }
     let mut what = format!("disk {}", query.disk.as_ref().map_or("root", |name| name.as_str()));
@@ -84,7 +84,7 @@ async fn export(
     };
     tracing::info!(?object, what, who = %caller.actor, "a disk is exported");
     let task = app.tasks.begin(Kind::Copy, object, format!("export of {what}"), Some(caller.actor.clone()));
-    app.storage.export_disk(&task, of, query).await.inspect_err(|error| task.end(Some(chain(error))))
+    app.disk_copier.export_disk(&task, of, query).await.inspect_err(|error| task.end(Some(chain(error))))
 }
 
 /// An entry of this node that no VM uses, and that is not deleted.
@@ -134,7 +134,7 @@ pub(crate) async fn to_vm(
     }
     let disk = readable(app, file).await?;
     let snapshot = query.snapshot.as_ref();
-    let (pool, size, start) = app.storage.peek(&disk, snapshot).await.map_err(unreadable(file))?;
+    let (pool, size, start) = app.disk_copier.peek(&disk, snapshot).await.map_err(unreadable(file))?;
     let former = app.consensus.read(move |view| view.vm(disk.vm_id)).await?.map(|vm| vm.spec);
     let guessed = Hardware { firmware: waifud_import::guess_firmware(&start).0, ..Hardware::default() };
     let &Hardware { firmware, disk_bus, card_model, os, .. } = former.as_ref().map_or(&guessed, |spec| &spec.hardware);
@@ -178,7 +178,7 @@ pub(crate) async fn to_vm(
     let planned = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
     let task = app.tasks.begin(Kind::Copy, Object::NewVm(import.name), format!("from {file}"), author.person());
     let write_disk = async {
-        app.storage.copy_unclaimed(&task, &disk, snapshot, &planned).await.map_err(failure_of(&planned))?;
+        app.disk_copier.copy_unclaimed(&task, &disk, snapshot, &planned).await.map_err(failure_of(&planned))?;
         Ok(Command::CreateVm(Box::new(create)))
     };
     vm_with_disks::create(app, author, &task, &planned, write_disk).await

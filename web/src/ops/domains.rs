@@ -14,7 +14,7 @@ use waifud_api::{
 };
 use waifud_control::{
     error::{ControlError, failure_of},
-    ports::{OwnDomain, draw},
+    ports::{OwnDomain, ReleasePlan, draw},
     propose::{self, Author, Done, vm_of},
 };
 use waifud_model::{
@@ -90,10 +90,11 @@ pub(crate) async fn release(
     if repeated.is_none() {
         propose::dry_run(&app.consensus, &author.scope, move |view| view.try_release(id, expect)).await?;
     }
-    let (domain, mut changes) = match app.domains.plan_release(&vm).await {
+    let ReleasePlan { domain, mut changes } = match app.domains.plan_release(&vm).await {
         Err(_) if repeated.is_some() => {
             let imported = vm.spec.hardware.imported.as_ref();
-            (imported.map_or_else(|| vm.name.to_string(), |imported| imported.domain.clone()), Vec::new())
+            let domain = imported.map_or_else(|| vm.name.to_string(), |imported| imported.domain.clone());
+            ReleasePlan { domain, changes: Vec::new() }
         }
         planned => planned.map_err(failure_of(&vm))?,
     };

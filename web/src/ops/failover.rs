@@ -143,8 +143,9 @@ pub(crate) async fn run(
             (false, _) => Ok(failover::record(app, author, vm, &ceph, FailoverPolicy::Manual).await?.map(|_| plan)),
         };
     }
-    let point = app.storage.replica_point(vm, false).await.map_err(failure_of(vm))?;
-    let any_platform = point.is_some() && (query.force || !owner_answers) && failover::judged(app, vm).await.1;
+    let point = app.failovers.replica_point(vm, false).await.map_err(failure_of(vm))?;
+    let any_platform =
+        point.is_some() && (query.force || !owner_answers) && failover::judged(app, vm).await.any_platform;
     let plan = |point: Option<&Point>| {
         let mut plan = plan(point);
         let lost = format!("it gets the CPU model and the machine type of {to}, which cannot give it its own");
@@ -166,7 +167,7 @@ pub(crate) async fn run(
         conflict(ProblemCode::Invalid, format!("{to} has no complete copy of {name}"), remedy)
     };
     point.ok_or_else(no_copy)?;
-    let point = app.storage.replica_point(vm, true).await.map_err(failure_of(vm))?.ok_or_else(no_copy)?;
+    let point = app.failovers.replica_point(vm, true).await.map_err(failure_of(vm))?.ok_or_else(no_copy)?;
     let plan = plan(Some(&point));
     let command = MigrationCommand::FailOver { vm: id, point: Box::new(point), expect: vm.generation, any_platform };
     Ok(propose::expect(author.propose(&app.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| plan))
@@ -178,7 +179,7 @@ pub(crate) async fn obstacles(app: &App, caller: &Caller, vm: &Vm, is_move: bool
     if !is_move {
         let libvirt = app.observer.is_libvirt_down(app.node).then(|| NO_LIBVIRT.to_owned());
         let pool = unhealthy_pool(&app.observer.pools(app.node), vm.spec.disks().map(|(pool, _)| pool));
-        let guest = match failover::judged(app, vm).await.0.filter(|_| libvirt.is_none()) {
+        let guest = match failover::judged(app, vm).await.judgement.filter(|_| libvirt.is_none()) {
             Some(Judgement::Refused(why)) => Some(format!("{} {}", app.name, NodeRejection::CannotStart(why))),
             Some(Judgement::Unanswered(why)) => Some(judge::unanswered(&app.name, &why)),
             Some(Judgement::Starts) | None => None,

@@ -7,7 +7,7 @@ use crate::{
     request::{conditional::IfMatch, vm_ref::VmRef},
 };
 use waifud_api::{
-    migration::{MigrateQuery, MigrationPlan},
+    migration::{MigrateQuery, MigrationPlan, Obstacle},
     problem::ProblemCode,
     vm as wire,
 };
@@ -45,10 +45,10 @@ pub(crate) async fn run(
             .await
             .map(|done| done.map(|task| MigrationPlan { task: Some(task), ..plan }))?),
         None => {
-            let (detail, remedy) = summary(&plan);
+            let Obstacle { why, remedy } = summary(&plan);
             Err(ControlError::Conflict {
                 code: ProblemCode::NoNodeFits,
-                detail: format!("{} cannot move: {detail}", vm.name),
+                detail: format!("{} cannot move: {why}", vm.name),
                 remedy,
             }
             .into())

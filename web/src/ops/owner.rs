@@ -88,7 +88,7 @@ impl OwnerRequest {
     {
         let is_change = !self.method.is_safe();
         let unless_moving = |app: App, vm: Vm| {
-            let work = if is_change && app.storage.is_moving(&vm) {
+            let work = if is_change && app.moves.is_moving(&vm) {
                 Err(about(&vm, Reject::Migrating(vm.id)))
             } else {
                 Ok(work(app, vm))
@@ -171,7 +171,7 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
             (status.held, status.restarts) = (held, restarts);
         }
         if let Some(replica) = &mut shown.status.replica {
-            replica.problem = app.storage.replica_problem(vm.id);
+            replica.problem = app.failovers.replica_problem(vm.id);
         }
         if let Some(migration) = &mut shown.status.migration {
             let progress =

@@ -19,7 +19,7 @@ use waifud_model::{
     backup,
     command::Command,
     name::TargetName,
-    storage::{CHAINED_SNAPSHOTS_MAX, KeepRule, Retention, Rule, RuleChange, ScheduleTarget, Series, StorageCommand},
+    storage::{CHAINED_SNAPSHOTS_MAX, KeepRule, Retention, ScheduleRule, RuleChange, ScheduleTarget, Series, StorageCommand},
     time::Timestamp,
     vm::{Phase, Vm},
 };
@@ -64,7 +64,7 @@ fn read(view: &View<'_>, owners: Vec<Option<Vm>>, kinds: &Kinds, now: Timestamp)
     for vm in owners {
         let of_snapshots = vm.as_ref().and_then(|vm| schedules.of_snapshots(vm)).map(|rule| (None, rule));
         let of_backups = schedules.of_backups(vm.as_ref());
-        for (target, Rule { keep, .. }) in
+        for (target, ScheduleRule { keep, .. }) in
             of_backups.into_iter().map(|(target, rule)| (Some(target), rule)).chain(of_snapshots)
         {
             let is_wanted = match kinds {
@@ -119,7 +119,7 @@ async fn find(
 async fn count_snapshots(app: &App, caller: &Caller, one: &mut Smaller) {
     let (Some(vm), None) = (&one.vm, &one.series.target) else { return };
     let all: Option<Vec<Snapshot>> = if vm.node == app.node {
-        app.storage.snapshots(vm.id).await.ok().map(|all| all.into_iter().map(|own| own.shown).collect())
+        app.snapshots.list(vm.id).await.ok().map(|all| all.into_iter().map(|own| own.shown).collect())
     } else {
         list_of(app, caller, vm.node, &paths::vm(paths::VM_SNAPSHOTS, &vm.name)).await
     };
@@ -148,8 +148,15 @@ async fn of_schedule(
     find(app, caller, kinds, choose).await
 }
 
-/// What the rules of snapshots, and those of backups, will cost; and the commands that delete it now.
-fn described(all: &[Smaller], now: Timestamp) -> Vec<(String, String)> {
+struct Deletion {
+    /// What a smaller rule will delete, and when.
+    text: String,
+    /// The command that deletes it now.
+    command: String,
+}
+
+/// What the rules of snapshots, and those of backups, will cost.
+fn described(all: &[Smaller], now: Timestamp) -> Vec<Deletion> {
     let describe = |(is_backup, what): (bool, &str)| {
         let mut own: Vec<_> = all.iter().filter(|one| one.series.target.is_some() == is_backup).collect();
         own.sort_by_key(|one| (!one.is_crowded, std::cmp::Reverse(one.cost)));
@@ -177,7 +184,7 @@ fn described(all: &[Smaller], now: Timestamp) -> Vec<(String, String)> {
             );
         }
         let target = first.series.target.as_ref().map(|target| format!(" --target {target}")).unwrap_or_default();
-        Some((text, format!("waifuctl {what} schedule {}{target} --now", first.name())))
+        Some(Deletion { text, command: format!("waifuctl {what} schedule {}{target} --now", first.name()) })
     };
     [(false, "snapshot"), (true, "backup")].into_iter().filter_map(describe).collect()
 }
@@ -185,9 +192,10 @@ fn described(all: &[Smaller], now: Timestamp) -> Vec<(String, String)> {
 /// The warning after a change that may have made the rules of these VMs, or of the cluster's state, smaller.
 pub(crate) async fn warning(app: &App, caller: &Caller, vms: Option<ScheduleTarget>, kinds: Kinds) -> Option<String> {
     let parts: Vec<_> = match of_schedule(app, caller, vms, kinds).await {
-        Ok(all) => {
-            described(&all, app.clock.now()).into_iter().map(|(text, now)| format!("{text}; at once: {now}")).collect()
-        }
+        Ok(all) => described(&all, app.clock.now())
+            .into_iter()
+            .map(|Deletion { text, command }| format!("{text}; at once: {command}"))
+            .collect(),
         Err(error) => vec![format!("what the retention rules will delete is not known: {error}")],
     };
     (!parts.is_empty()).then(|| parts.join(". Also, "))
@@ -197,10 +205,10 @@ pub(crate) async fn warning(app: &App, caller: &Caller, vms: Option<ScheduleTarg
 pub(crate) async fn findings(app: &App, caller: &Caller) -> Vec<Finding> {
     let (me, leads) = (app.node, app.consensus.status().borrow().leader == Some(app.node));
     let own = move |view: &View<'_>| Ok(view.vms_on(me)?.into_iter().map(Some).chain(leads.then_some(None)).collect());
-    let finding = |(seen, now)| {
+    let finding = |Deletion { text, command }| {
         let remedy =
-            format!("if that is a mistake, set the earlier schedule or label again. To delete them at once: {now}");
-        Finding::warning(Check::Other, seen, "until then, the earlier rule keeps them", remedy)
+            format!("if that is a mistake, set the earlier schedule or label again. To delete them at once: {command}");
+        Finding::warning(Check::Other, text, "until then, the earlier rule keeps them", remedy)
     };
     let found = match find(app, caller, Kinds::Both, own).await {
         Ok(mut all) => {

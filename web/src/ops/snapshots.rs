@@ -25,11 +25,11 @@ fn job(author: &Author, vm: &Vm) -> Requested {
 }
 
 async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
-    let all = app.storage.snapshots(vm.id).await.map_err(failure_of(vm))?;
+    let all = app.snapshots.list(vm.id).await.map_err(failure_of(vm))?;
     if let Some(found) = all.iter().rfind(|snapshot| snapshot.shown.name == *name) {
         return Ok(found.clone());
     }
-    app.storage.check_all_listed(vm.id).await.map_err(failure_of(vm))?;
+    app.snapshots.check_all_listed(vm.id).await.map_err(failure_of(vm))?;
     let similar = nearest(name.as_str(), all.iter().map(|snapshot| snapshot.shown.name.as_str()));
     let guess = similar.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
     Err(failure_of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}"))).into())
@@ -56,7 +56,7 @@ pub(crate) async fn create(
     // A repeated request has the same id, and so gets the same snapshot.
     let Blake3([a, b, c, d, e, f, g, h, ..]) = Blake3::of(format!("{} {}", author.key.key, author.key.body).as_bytes());
     let id = SnapshotId::from_random(u64::from_be_bytes([a, b, c, d, e, f, g, h]));
-    let taken = app.storage.create_snapshot(job(author, vm), id, name).await.map_err(failure_of(vm))?.shown;
+    let taken = app.snapshots.create(job(author, vm), id, name).await.map_err(failure_of(vm))?.shown;
     let recorded = author.propose(&app.consensus, record(vm, StorageEvent::SnapshotCreated(taken.name.clone()))).await;
     if let Err(error) = &recorded {
         tracing::warn!(vm = %vm.name, actor = %author.actor, %error, "the cluster has no event of a snapshot");
@@ -72,7 +72,7 @@ fn lasting(vm: &Vm, found: OwnSnapshot) -> Result<OwnSnapshot, Failure> {
 
 pub(crate) async fn keep(app: &App, author: &Author, vm: &Vm, name: SnapshotName) -> Result<Done<Snapshot>, Failure> {
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
-    let kept = app.storage.keep_snapshot(job(author, vm), found.id).await.map_err(failure_of(vm))?;
+    let kept = app.snapshots.keep(job(author, vm), found.id).await.map_err(failure_of(vm))?;
     Ok(Done::unchanged(&app.consensus, kept.shown))
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn note(
 ) -> Result<Done<Snapshot>, Failure> {
     change::check_text("note", &note).map_err(ControlError::rejected)?;
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
-    let noted = app.storage.note_snapshot(job(author, vm), found.id, note).await.map_err(failure_of(vm))?;
+    let noted = app.snapshots.note(job(author, vm), found.id, note).await.map_err(failure_of(vm))?;
     Ok(Done::unchanged(&app.consensus, noted.shown))
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn delete(
     }
     if !dry_run {
         author.propose(&app.consensus, record(vm, StorageEvent::SnapshotDeleted(name))).await?;
-        app.storage.delete_snapshot(job(author, vm), found.id).await.map_err(failure_of(vm))?;
+        app.snapshots.delete(job(author, vm), found.id).await.map_err(failure_of(vm))?;
     } else if vm.spec.protected {
         return Err(about(vm, Reject::Protected(vm.id)));
     }
@@ -136,7 +136,7 @@ pub(crate) async fn restore(
         propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_restore(id, &disks, expect)).await?;
     within_limits(app, caller, id, Some(vm.spec.clone()), after.spec.clone()).await?;
     let Some(author) = author else { return shown(app, &caller.scope, Done::unchanged(&app.consensus, after)).await };
-    app.storage.pin(vm, snapshot).await.map_err(failure_of(vm))?;
+    app.snapshots.pin(vm, snapshot).await.map_err(failure_of(vm))?;
     shown(app, &caller.scope, propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, vm_of)?)
         .await
 }

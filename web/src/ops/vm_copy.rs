@@ -122,7 +122,7 @@ pub(crate) async fn to_vm(
     }
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), format!("to VM {}", query.to), author.person());
     let write_disks = async {
-        let copied = app.storage.copy(&task, vm.id, snapshot, id).await.map_err(failure_of(vm))?;
+        let copied = app.disk_copier.copy(&task, vm.id, snapshot, id).await.map_err(failure_of(vm))?;
         Ok(Command::CreateVm(Box::new(create(&copied))))
     };
     vm_with_disks::create(app, author, &task, &preview, write_disks).await
@@ -148,7 +148,7 @@ pub(crate) async fn to_template(
     let only_for = (!shared && can_hide).then(|| vm.spec.labels.clone());
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), "to a template", author.person());
     let work = async {
-        let disk = app.storage.export(&task, vm.id, snapshot).await.map_err(failure_of(vm))?;
+        let disk = app.disk_copier.export(&task, vm.id, snapshot).await.map_err(failure_of(vm))?;
         let image =
             task.cancellable(app.images.import(disk, None)).await.map_err(|end| failure_of(vm)(end.into()))??;
         let new = NewImage { image, source: Source::Upload, file_name: String::new(), system, only_for };

@@ -179,18 +179,18 @@ pub(crate) async fn run(
         .map_ok(move |block| sorter.lock().sort(block).unwrap_or(DiskBlock { file: 0, offset: 0, bytes: Vec::new() }));
     let write_disks = async {
         let import = async {
-            app.storage.import(planned.id, DiskSet::of(&planned), files, blocks.boxed()).await?;
+            app.disk_copier.import(planned.id, DiskSet::of(&planned), files, blocks.boxed()).await?;
             let files = std::mem::take(&mut *firmware.lock()).files();
             let kept = match files {
                 Ok((variables, tpm)) if variables.is_empty() && tpm.is_empty() => Ok(()),
-                Ok((variables, tpm)) => app.storage.import_firmware(planned.id, variables, tpm).await,
+                Ok((variables, tpm)) => app.disk_copier.import_firmware(planned.id, variables, tpm).await,
                 Err(why) => Err(StorageError::BadFile(why)),
             };
-            if kept.is_err() { app.storage.discard(planned.id).await.and(kept) } else { kept }
+            if kept.is_err() { app.disk_copier.discard(planned.id).await.and(kept) } else { kept }
         };
         let imported = match task.cancellable(import).await {
             Ok(imported) => imported,
-            Err(cancelled) => app.storage.discard(planned.id).await.and(Err(cancelled.into())),
+            Err(cancelled) => app.disk_copier.discard(planned.id).await.and(Err(cancelled.into())),
         };
         imported.map_err(|error| ControlError::Storage(planned.name.clone(), error))?;
         Ok(Command::CreateVm(Box::new(create)))

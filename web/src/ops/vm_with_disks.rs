@@ -48,7 +48,7 @@ pub(super) async fn create(
             ),
         };
         if is_unused {
-            app.storage
+            app.disk_copier
                 .discard(planned.id)
                 .await
                 .map_err(|error| ControlError::Storage(planned.name.clone(), error))?;

@@ -114,7 +114,8 @@ pub(super) async fn prune(
 ) -> Result<Response, Failure> {
     let by = caller.actor.clone();
     let work = async move |app: App| {
-        let (freed, is_cramped) = app.backups.prune(&backup::target(&app, Some(name.clone())).await?, by).await?;
+        let (freed, is_cramped) =
+            app.backup_targets.prune(&backup::target(&app, Some(name.clone())).await?, by).await?;
         let done = settings::shown(&app, Done::unchanged(&app.consensus, ()), name).await?;
         let warning = "the target has no room to rewrite partly used files; free some space there, and prune again";
         let done = done.map(|target| BackupTarget { freed: Some(freed), ..target });

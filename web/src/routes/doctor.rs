@@ -27,7 +27,7 @@ use waifud_api::{
     paths,
     problem::{Problem, ProblemCode},
 };
-use waifud_control::{error::ControlError, placement::misplaced, templates::refresh};
+use waifud_control::{error::ControlError, placement::misplaced, ports::AcknowledgedWarning, templates::refresh};
 use waifud_model::{name::NodeName, node::Node, token::Role};
 
 /// How long the other node may take. It checks libvirt, Redis and name resolution in parallel, for at most two
@@ -108,14 +108,18 @@ impl FromStr for CheckName {
 /// Makes these findings the acknowledged ones of a check.
 async fn replace(app: &App, check: &str, findings: Vec<Finding>) -> Result<Response, Failure> {
     let mut all = acknowledged(app).await;
-    all.retain(|(other, _)| other != check);
-    all.extend(findings.into_iter().map(|finding| (finding.name(), without_amounts(&finding.seen))));
+    all.retain(|other| other.check != check);
+    all.extend(findings.iter().map(warning_of));
     app.doctor.acknowledge(all).await.map_err(|error| ControlError::Conflict {
         code: ProblemCode::Internal,
         detail: format!("{} could not store that: {error}", app.name),
         remedy: "waifuctl doctor".to_owned(),
     })?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn warning_of(finding: &Finding) -> AcknowledgedWarning {
+    AcknowledgedWarning { check: finding.name(), seen: without_amounts(&finding.seen) }
 }
 
 /// Sizes and times differ in each examination. A warning with other ones is still the same warning.
@@ -134,7 +138,7 @@ fn without_amounts(text: &str) -> String {
 }
 
 /// Without them, all warnings count.
-async fn acknowledged(app: &App) -> Vec<(String, String)> {
+async fn acknowledged(app: &App) -> Vec<AcknowledgedWarning> {
     let read = app.doctor.acknowledged().await;
     read.inspect_err(|error| tracing::warn!(%error, "could not read the acknowledged warnings")).unwrap_or_default()
 }
@@ -156,8 +160,7 @@ async fn examine(app: &App, caller: &Caller, record: &Node) -> Result<Vec<Findin
     let mut silent = app.consensus.read(|view| view.nodes()).await?;
     silent.retain(|node| node.id != app.node && observed.alive(node.id).is_none());
     for finding in findings.iter_mut().filter(|finding| finding.verdict >= Verdict::Warning) {
-        finding.acknowledged = finding.verdict == Verdict::Warning
-            && acknowledged.contains(&(finding.name(), without_amounts(&finding.seen)));
+        finding.acknowledged = finding.verdict == Verdict::Warning && acknowledged.contains(&warning_of(finding));
         // Checks know nothing of each other. One that names a silent node has found a consequence of that.
         let words = || finding.seen.split(|c: char| !c.is_alphanumeric() && c != '-');
         finding.silent_node =

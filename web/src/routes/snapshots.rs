@@ -43,7 +43,8 @@ const SIZES_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
     params(("name" = String, Path)),
     responses((status = 200, body = VmDisks)))]
 pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
-    let work = async |app: App, vm| Ok(Json(app.storage.disks(&vm).await.map_err(failure_of(&vm))?).into_response());
+    let work =
+        async |app: App, vm| Ok(Json(app.disk_status.disks(&vm).await.map_err(failure_of(&vm))?).into_response());
     request.answer(&caller, name, work).await
 }
 
@@ -53,10 +54,10 @@ pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: V
     responses((status = 200, body = Vec<Snapshot>)))]
 pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let answer = request.answer(&caller, name, async |app, vm| {
-        let all = app.storage.snapshots(vm.id).await.map_err(failure_of(&vm))?;
-        let unlisted = app.storage.check_all_listed(vm.id).await.err();
+        let all = app.snapshots.list(vm.id).await.map_err(failure_of(&vm))?;
+        let unlisted = app.snapshots.check_all_listed(vm.id).await.err();
         let warning = unlisted.map(|why| format!("some snapshots of {} are not listed: {why}", vm.name));
-        let sizes = match tokio::time::timeout(SIZES_WITHIN, app.storage.snapshot_sizes(vm.id)).await {
+        let sizes = match tokio::time::timeout(SIZES_WITHIN, app.snapshots.sizes(vm.id)).await {
             Ok(Ok(sizes)) => sizes,
             failed => {
                 tracing::warn!(vm = %vm.name, ?failed, "could not measure the snapshots");

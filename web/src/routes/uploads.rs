@@ -61,7 +61,7 @@ pub(super) async fn add(
         detail: format!("{} cannot keep {name}: {why}", app.name),
         remedy: "open the panel of another node, or use waifuctl import, which needs no copy of the file".to_owned(),
     };
-    let room_for = async |bytes| app.storage.stage(ByteSize::bytes(bytes)).await.map_err(|error| not_kept(&error));
+    let room_for = async |bytes| app.disk_copier.stage(ByteSize::bytes(bytes)).await.map_err(|error| not_kept(&error));
     let mut file = tokio::fs::File::from_std(room_for(length).await?);
     let (mut body, mut left) = (upload(request.into_body()), length);
     while let Some(chunk) = body.next().await {

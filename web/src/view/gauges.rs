@@ -60,10 +60,10 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
                 .extend(counters.map(|counters| (vm.name.to_string(), (vm.spec.cpus, vm.spec.memory), counters)));
             let last = vm.moves.failovers.last().filter(|_| scope.has(&vm.spec.labels));
             gauges.failovers.extend(last.map(|last| (vm.name.to_string(), last.at.0 / 1000)));
-            if app.storage.danger(vm).is_some() && scope.has(&vm.spec.labels) {
+            if app.disk_status.danger(vm).is_some() && scope.has(&vm.spec.labels) {
                 gauges.in_danger.push(vm.name.to_string());
             }
-            if app.storage.upkeep_has_failed(vm) && scope.has(&vm.spec.labels) {
+            if app.disk_status.upkeep_has_failed(vm) && scope.has(&vm.spec.labels) {
                 gauges.upkeep_failed.push(vm.name.to_string());
             }
         }

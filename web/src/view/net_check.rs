@@ -39,6 +39,13 @@ struct World {
     settings: ClusterSettings,
 }
 
+/// How a connection that is refused could pass.
+struct Remedy {
+    note: String,
+    /// The command for a rule that would let it pass.
+    command: Option<String>,
+}
+
 fn yes(reason: impl Into<String>) -> NetCheck {
     NetCheck { allowed: true, condition: None, reason: reason.into(), note: None, command: None }
 }
@@ -219,17 +226,23 @@ impl World {
             Decision::Refused(Reason::Drill) => return no("the guests of a recovery drill reach only each other"),
             Decision::Refused(Reason::Closed) => format!("{to} accepts only what rules allow, and none allows this"),
         };
-        let (note, command) = self.remedy(from, to, knock).filter(|_| self.scope.is_whole()).unzip();
-        NetCheck { note, command: command.flatten(), ..no(reason) }
+        match self.remedy(from, to, knock) {
+            Some(Remedy { note, command }) if self.scope.is_whole() => {
+                NetCheck { note: Some(note), command, ..no(reason) }
+            }
+            _ => no(reason),
+        }
     }
 
-    /// A sentence, and the command for a rule that would let it pass.
-    fn remedy(&self, from: &End, to: &End, knock: Knock) -> Option<(String, Option<String>)> {
+    fn remedy(&self, from: &End, to: &End, knock: Knock) -> Option<Remedy> {
         let (End::Vm(to), Knock::Port(..)) = (to, knock) else { return None };
         let from = match from {
             End::Vm(from) if from.spec.passive => {
                 let command = format!("waifuctl set {} --passive no", from.name);
-                return Some(("no rule admits a passive VM by its labels".to_owned(), Some(command)));
+                return Some(Remedy {
+                    note: "no rule admits a passive VM by its labels".to_owned(),
+                    command: Some(command),
+                });
             }
             End::Vm(from) => spelled(&from.spec.labels),
             End::Address(address) => address.to_string(),
@@ -237,11 +250,12 @@ impl World {
         };
         let labels = spelled(&to.spec.labels);
         if !is_plain(&labels) || !is_plain(&from) {
-            return Some(("each VM needs a label for a rule that allows it".to_owned(), None));
+            return Some(Remedy { note: "each VM needs a label for a rule that allows it".to_owned(), command: None });
         }
         let is_closed = self.seen.policy.is_closed(to.ip);
         let closes = if is_closed { String::new() } else { format!(", and close {} to all else", to.name) };
-        Some((format!("to allow it{closes}"), Some(format!("waifuctl net allow {labels} {knock} --from {from}"))))
+        let command = format!("waifuctl net allow {labels} {knock} --from {from}");
+        Some(Remedy { note: format!("to allow it{closes}"), command: Some(command) })
     }
 
     /// Why its guest gets no packets. What its owner has seen counts before what was asked for.

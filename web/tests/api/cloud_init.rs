@@ -56,7 +56,7 @@ async fn document_errors_name_the_line_but_never_quote_it() {
         → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: it is empty; leave it out, or begin with #cloud-config or #!
         → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
-        422 invalid: user_data: line 1: it is not UTF-8; save it as UTF-8, or compress it with gzip
+        422 invalid: user_data: line 1 is not UTF-8: save the file as UTF-8
         → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: it has 70000 bytes; at most 65536 are allowed
         → -

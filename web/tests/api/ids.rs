@@ -6,10 +6,15 @@ use futures::future::join_all;
 use http::{Method, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
-async fn create(node: &Node, name: &str) -> (String, String) {
+struct Created {
+    id: String,
+    tag: String,
+}
+
+async fn create(node: &Node, name: &str) -> Created {
     let made = node.post("/api/v1/vms", &format!(r#"{{"name":"{name}","template":"tiny","memory":"64M"}}"#)).await;
     assert_eq!(made.status, 201, "{}", made.text());
-    (made.json()["vm"]["id"].as_str().unwrap().to_owned(), made.header("etag").to_owned())
+    Created { id: made.json()["vm"]["id"].as_str().unwrap().to_owned(), tag: made.header("etag").to_owned() }
 }
 
 fn with(name: &'static str, value: &str, mut request: Request<Body>) -> Request<Body> {
@@ -21,10 +26,10 @@ fn with(name: &'static str, value: &str, mut request: Request<Body>) -> Request<
 async fn request_for_one_vm_never_reaches_its_successor() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    let (first, tag) = create(node, "db").await;
+    let Created { id: first, tag } = create(node, "db").await;
     let read = node.get("/api/v1/vms/db").await.header("etag").to_owned();
     assert_eq!(node.post(&format!("/api/v1/vms/{first}/rename"), r#"{"name":"db-old"}"#).await.status, 200);
-    let (second, _) = create(node, "db").await;
+    let second = create(node, "db").await.id;
     for (header, value) in [("if-match", &tag), ("if-match", &read), ("waifu-vm-id", &first)] {
         assert_eq!(node.call(with(header, value, delete("/api/v1/vms/db"))).await.status, 412, "{header}: {value}");
     }
@@ -36,7 +41,7 @@ async fn request_for_one_vm_never_reaches_its_successor() {
 async fn name_that_looks_like_an_id_wins_unless_that_id_is_expected() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    let (id, _) = create(node, "db").await;
+    let id = create(node, "db").await.id;
     create(node, &id).await;
     let path = format!("/api/v1/vms/{id}");
     assert_eq!(node.get(&path).await.json()["name"], *id);
@@ -104,7 +109,7 @@ async fn vms_that_are_created_at_once_through_different_nodes_are_spread() {
 async fn vm_in_a_body_must_be_the_expected_one() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    let (first, _) = create(node, "db-old").await;
+    let first = create(node, "db-old").await.id;
     create(node, "db").await;
     for path in ["/api/v1/snapshot-schedules", "/api/v1/backup-schedules"] {
         let answer = node.call(with("waifu-vm-id", &first, json(Method::PUT, path, r#"{"vm":"db"}"#))).await;

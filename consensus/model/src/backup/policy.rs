@@ -6,7 +6,7 @@ use super::Backup;
 use crate::{
     digest::Sha256,
     name::TargetName,
-    storage::{KeepRule, Rule, Zones},
+    storage::{KeepRule, ScheduleRule, Zones},
     time::Timestamp,
 };
 use std::{cmp::Reverse, time::Duration};
@@ -105,7 +105,7 @@ pub fn to_verify<'a>(
 }
 
 /// How well the backups cover a guest with this rule for all targets together.
-pub fn coverage(all: &[Backup], rule: Option<&Rule>, now: Timestamp, zones: &Zones) -> Coverage {
+pub fn coverage(all: &[Backup], rule: Option<&ScheduleRule>, now: Timestamp, zones: &Zones) -> Coverage {
     let own = || all.iter().filter(|backup| !backup.foreign);
     let Some(newest) = newest(own()) else { return Coverage::None };
     let is_proven = |backup: &Backup| is_within(backup.proof.last_verified(), 2 * VERIFY_EVERY, now);
@@ -138,8 +138,8 @@ mod tests {
         "nas".parse().unwrap()
     }
 
-    fn rule(every: &str) -> Rule {
-        Rule::new(every.parse().unwrap(), "1d".parse().unwrap(), None, None, &Default::default())
+    fn rule(every: &str) -> ScheduleRule {
+        ScheduleRule::new(every.parse().unwrap(), "1d".parse().unwrap(), None, None, &Default::default())
     }
 
     fn is_due(all: &[Backup], now: Timestamp) -> bool {

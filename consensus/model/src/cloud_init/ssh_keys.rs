@@ -73,7 +73,7 @@ pub fn is_binary_private_key(bytes: &[u8]) -> bool {
 
 /// Whether the line is a complete public key, with or without options in front.
 pub fn is_public_key(line: &str) -> bool {
-    let (kind, blob) = kind_and_blob(line);
+    let KeyWords { kind, blob } = key_words(line);
     is_key(kind, blob)
 }
 
@@ -94,7 +94,7 @@ pub fn read(text: &str) -> Result<Vec<String>, SshKeyError> {
             keys.push(key.ok_or(SshKeyError::Incomplete(number))?);
         } else if is_public_key(line) {
             keys.push(line.to_owned());
-        } else if ["ssh-", "ecdsa-", "sk-"].iter().any(|start| kind_and_blob(line).0.starts_with(start)) {
+        } else if ["ssh-", "ecdsa-", "sk-"].iter().any(|start| key_words(line).kind.starts_with(start)) {
             return Err(SshKeyError::Incomplete(number));
         } else {
             return Err(SshKeyError::NotAKey(number));
@@ -131,11 +131,20 @@ fn rfc4716<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<String> {
     is_key(kind, &blob).then(|| format!("{kind} {blob} {comment}").trim_end().to_owned())
 }
 
+struct KeyWords<'a> {
+    kind: &'a str,
+    blob: &'a str,
+}
+
 /// The type and the blob of a key, after the options that may stand in front.
-fn kind_and_blob(line: &str) -> (&str, &str) {
+fn key_words(line: &str) -> KeyWords<'_> {
     let (first, rest) = word(line);
     let (second, rest) = word(rest);
-    if is_option(first) { (second, word(rest).0) } else { (first, second) }
+    if is_option(first) {
+        KeyWords { kind: second, blob: word(rest).0 }
+    } else {
+        KeyWords { kind: first, blob: second }
+    }
 }
 
 /// The first word, and the rest. White space in quotes does not end a word.

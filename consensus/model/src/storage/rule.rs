@@ -22,13 +22,13 @@ pub struct Schedules {
 }
 
 impl Schedules {
-    pub fn of_snapshots(&self, vm: &Vm) -> Option<Rule> {
+    pub fn of_snapshots(&self, vm: &Vm) -> Option<ScheduleRule> {
         let own = self.snapshots.iter().filter(|schedule| schedule.target.includes(vm));
-        own.map(|schedule| schedule.rule(&self.zone).for_vm(Some(vm))).reduce(Rule::with)
+        own.map(|schedule| schedule.rule(&self.zone).for_vm(Some(vm))).reduce(ScheduleRule::with)
     }
 
     /// For each target of a VM, or of the cluster's state.
-    pub fn of_backups(&self, vm: Option<&Vm>) -> BTreeMap<TargetName, Rule> {
+    pub fn of_backups(&self, vm: Option<&Vm>) -> BTreeMap<TargetName, ScheduleRule> {
         let covers = |schedule: &&BackupSchedule| match (&schedule.vms, vm) {
             (Some(vms), Some(vm)) => vms.includes(vm),
             (vms, vm) => vms.is_none() && vm.is_none(),
@@ -36,7 +36,7 @@ impl Schedules {
         let mut found = BTreeMap::new();
         for schedule in self.backups.iter().filter(covers) {
             let known = found.remove(&schedule.target).into_iter();
-            found.insert(schedule.target.clone(), known.fold(schedule.rule(&self.zone).for_vm(vm), Rule::with));
+            found.insert(schedule.target.clone(), known.fold(schedule.rule(&self.zone).for_vm(vm), ScheduleRule::with));
         }
         found
     }
@@ -50,7 +50,7 @@ impl Schedules {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rule {
+pub struct ScheduleRule {
     /// The shortest interval of all.
     pub every: Interval,
     pub keep: KeepRule,
@@ -61,7 +61,7 @@ pub struct Rule {
     zone: TimeZone,
 }
 
-impl Rule {
+impl ScheduleRule {
     pub fn new(every: Interval, keep: Keep, at: Option<At>, verify_at: Option<Times>, zone: &TimeZone) -> Self {
         let calendar = if at.is_some() { zone.clone() } else { TimeZone::default() };
         Self {
@@ -218,9 +218,9 @@ mod tests {
         Timestamp(1_799_020_800_000 + number * 3_600_000)
     }
 
-    fn rule(every: &str, at: &str) -> Rule {
+    fn rule(every: &str, at: &str) -> ScheduleRule {
         let at = at.parse().ok().map(|times| At { times, since: hour(0) });
-        Rule::new(every.parse().unwrap(), "2d".parse().unwrap(), at, None, &"Australia/Sydney".parse().unwrap())
+        ScheduleRule::new(every.parse().unwrap(), "2d".parse().unwrap(), at, None, &"Australia/Sydney".parse().unwrap())
     }
 
     #[test]

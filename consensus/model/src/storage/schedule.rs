@@ -1,6 +1,6 @@
 //! Schedules: how often snapshots are taken, and which are kept. Without a time of day, periods are in UTC. Weeks begin on Monday.
 
-use super::{At, Rule, Times};
+use super::{At, ScheduleRule, Times};
 use crate::{
     hardware::TimeZone,
     ids::VmId,
@@ -34,8 +34,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub fn rule(&self, zone: &TimeZone) -> Rule {
-        Rule::new(self.every, self.keep, self.at, None, zone)
+    pub fn rule(&self, zone: &TimeZone) -> ScheduleRule {
+        ScheduleRule::new(self.every, self.keep, self.at, None, zone)
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::document::KINDS;
-use waifud_common::text::{decode, unix_lines};
+use waifud_common::text::{decode_lossy, unix_lines};
 
 /// The extensions of files with documents, in any case.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "toml"];
@@ -73,8 +73,7 @@ fn within(path: &Path, depth: usize) -> bool {
         return false;
     }
     // The end may be cut in the middle of a character.
-    let text = decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start));
-    unix_lines(&text).lines().any(names_a_kind)
+    unix_lines(&decode_lossy(&start)).lines().any(names_a_kind)
 }
 
 /// Whether a line says which kind of object is described: `kind: vm`, `"kind": "vm"`, `vm:`, `[[vm]]`.

@@ -223,6 +223,12 @@ fn files_of_windows_and_old_macs_are_read() {
     let latin1 = dir.path().join("latin1.yaml");
     fs::write(&latin1, b"kind: vm\nname: K\xe4se\n").unwrap();
     assert!(read(&[latin1]).unwrap_err()[0].what.contains("line 2 is not UTF-8"));
+    // A parser that took NUL for the end would see an empty file here.
+    for bytes in [b"#\0 \0a\0", b"\0#\0 \0a"] {
+        let unmarked = dir.path().join("unmarked.yaml");
+        fs::write(&unmarked, bytes).unwrap();
+        assert_eq!(read(&[unmarked]).unwrap_err()[0].line, Some(1));
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use waifud_api::agent::{Base64, ExecOutput, ExecRequest};
+use waifud_common::retry::backoff;
 use waifud_model::ids::VmId;
 
 /// How many pieces of output may wait for a slow client. Then the output stays in the guest.
@@ -123,7 +124,7 @@ impl Agent<'_> {
     /// Waits for the end of a process; none if it runs longer than this.
     async fn end(self, pid: i64, within: Duration) -> Result<Option<Status>, AgentError> {
         let until = Instant::now() + within;
-        let mut pause = PAUSE.0;
+        let mut looks = 0;
         loop {
             let status = self.status(pid).await?;
             if status.exited {
@@ -132,8 +133,8 @@ impl Agent<'_> {
             if Instant::now() >= until {
                 return Ok(None);
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE.1);
+            looks += 1;
+            sleep(backoff(PAUSE.0, PAUSE.1, looks)).await;
         }
     }
 }
@@ -212,7 +213,7 @@ impl Running<'_> {
 
     /// Passes the output on until the command ends.
     async fn follow(&mut self, client: &mpsc::Sender<ExecOutput>) -> Result<ExecOutput, AgentError> {
-        let mut pause = PAUSE.0;
+        let mut looks = 1;
         loop {
             let status = self.agent.status(self.pid).await?;
             if self.files.is_none() {
@@ -230,8 +231,8 @@ impl Running<'_> {
                 }
                 return Ok(ExecOutput::Exited { code });
             }
-            pause = if wrote { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
-            sleep(pause).await;
+            looks = if wrote { 1 } else { looks + 1 };
+            sleep(backoff(PAUSE.0, PAUSE.1, looks)).await;
         }
     }
 

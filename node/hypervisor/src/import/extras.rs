@@ -2,6 +2,7 @@
 
 use super::Findings;
 use crate::Element;
+use waifud_common::shell::quote;
 use waifud_model::hardware::{GuestOs, Hardware};
 
 /// Those of Hyper-V's interfaces that a VM for Windows has.
@@ -92,7 +93,7 @@ fn host_device(device: &Element) -> Option<String> {
             ))
         }
         ("hostdev", "usb") => Some(format!("--usb {}:{}", digits("source/vendor@id")?, digits("source/product@id")?)),
-        ("filesystem", "mount") => Some(format!("--dir '{}'", device.get("source@dir")?.replace('\'', r"'\''"))),
+        ("filesystem", "mount") => Some(format!("--dir {}", quote(device.get("source@dir")?))),
         _ => None,
     }
 }

@@ -35,13 +35,13 @@ pub(super) struct ProfileError {
 }
 
 /// A line about one file.
-struct Rule<'a> {
+struct FileRule<'a> {
     denies: bool,
     file: &'a Path,
     writes: bool,
 }
 
-impl<'a> Rule<'a> {
+impl<'a> FileRule<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let (verb, rest) = line.split_once('"')?;
         let (file, permissions) = rest.rsplit_once('"')?;
@@ -60,21 +60,21 @@ impl Profile {
     pub(super) fn prepare_merge(&self, written: &[&Path]) -> Result<(), ProfileError> {
         let rules = self.read()?;
         let written: Vec<_> = written.iter().map(|file| resolved(file)).collect();
-        let is_in_the_way = |rule: &Rule<'_>| rule.denies && written.iter().any(|file| file == rule.file);
+        let is_in_the_way = |rule: &FileRule<'_>| rule.denies && written.iter().any(|file| file == rule.file);
         // libvirt 9.0 only appends after a pivot, and every rule makes the next snapshot slower.
-        let is_gone = |rule: &Rule<'_>| {
+        let is_gone = |rule: &FileRule<'_>| {
             written.iter().any(|file| file.parent() == rule.file.parent())
                 && rule.file.try_exists().is_ok_and(|exists| !exists)
         };
         let mut seen = BTreeSet::new();
-        let is_kept = |line: &&str| !Rule::parse(line).is_some_and(|rule| is_in_the_way(&rule) || is_gone(&rule));
+        let is_kept = |line: &&str| !FileRule::parse(line).is_some_and(|rule| is_in_the_way(&rule) || is_gone(&rule));
         let kept: String =
             rules.lines().filter(|line| seen.insert(*line)).filter(is_kept).flat_map(|line| [line, "\n"]).collect();
         if kept == rules {
             return Ok(());
         }
         match files::replace(&self.0, kept.as_bytes()).map_err(|source| self.error(source)) {
-            Err(error) if !rules.lines().filter_map(Rule::parse).any(|rule| is_in_the_way(&rule)) => {
+            Err(error) if !rules.lines().filter_map(FileRule::parse).any(|rule| is_in_the_way(&rule)) => {
                 tracing::warn!(%error, "could not remove old rules from a guest's profile");
                 Ok(())
             }
@@ -87,7 +87,7 @@ impl Profile {
     pub(super) fn allows_writing(&self, file: &Path) -> Result<bool, ProfileError> {
         let file = resolved(file);
         let rules = self.read()?;
-        let about_it = rules.lines().filter_map(Rule::parse).filter(|rule| rule.file == file && rule.writes);
+        let about_it = rules.lines().filter_map(FileRule::parse).filter(|rule| rule.file == file && rule.writes);
         Ok(about_it.map(|rule| !rule.denies).min().unwrap_or(false))
     }
 

@@ -25,6 +25,7 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
+use waifud_common::retry::backoff;
 
 /// How many calls may wait for the thread. More would only wait longer: a start takes a third of a second.
 const QUEUE: usize = 64;
@@ -272,8 +273,8 @@ struct Link {
     report: Report,
     given_up: CancellationToken,
     session: Option<Session>,
-    /// The last error, the time of the next attempt, and the delay before it.
-    failed: Option<(Cause, Instant, Duration)>,
+    /// The last error, the time of the next attempt, and the number of failures in a row.
+    failed: Option<(Cause, Instant, u32)>,
 }
 
 impl Link {
@@ -293,10 +294,10 @@ impl Link {
     }
 
     fn connect(&mut self, worker: &Worker) -> Result<(), Cause> {
-        let wait = match &self.failed {
+        let attempt = match &self.failed {
             Some((cause, next, _)) if Instant::now() < *next => return Err(cause.clone()),
-            Some((_, _, wait)) => (*wait * 2).min(RECONNECT.1),
-            None => RECONNECT.0,
+            Some((_, _, failures)) => failures + 1,
+            None => 1,
         };
         worker.enter("connect");
         let opened = (self.open)();
@@ -309,7 +310,8 @@ impl Link {
                 Ok(())
             }
             Err(cause) => {
-                self.failed = Some((cause.clone(), Instant::now() + wait, wait));
+                self.failed =
+                    Some((cause.clone(), Instant::now() + backoff(RECONNECT.0, RECONNECT.1, attempt), attempt));
                 self.report(Health::Down(cause.clone()));
                 Err(cause)
             }

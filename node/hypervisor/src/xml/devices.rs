@@ -77,16 +77,23 @@ fn address(target: &str, bus: &str) -> Option<(u8, u8)> {
     Some(if bus == SCSI { (0, place) } else { (place / SATA_PORTS, place % SATA_PORTS) })
 }
 
-/// libvirt's name and bus for the CD drive. The Arm machine type has no traditional bus for one. A guest that needs SATA
-/// or IDE for its disks needs it for the drive too.
-pub(super) const fn drive(spec: &DomainSpec) -> (&'static str, &'static str) {
+/// libvirt's name and bus for a CD drive.
+pub(super) struct DrivePlace {
+    target: &'static str,
+    pub(super) bus: &'static str,
+}
+
+/// The Arm machine type has no traditional bus for a CD drive. A guest that needs SATA or IDE for its disks needs it for
+/// the drive too.
+pub(super) const fn drive(spec: &DomainSpec) -> DrivePlace {
     let name = if spec.disk_bus.is_virtio() { "sda" } else { DRIVE_AFTER_DISKS };
-    match (spec.disk_bus, spec.drive, spec.machine) {
+    let (target, bus) = match (spec.disk_bus, spec.drive, spec.machine) {
         (DiskBus::Ide, ..) => ("hdd", "ide"),
         (DiskBus::Sata, ..) | (_, Drive::Plain, Machine::Q35 | Machine::Q35Version(_)) => (name, "sata"),
         (_, Drive::Plain, Machine::Pc) => ("hda", "ide"),
         (_, Drive::Virtio, _) | (_, _, Machine::Virt) => (name, SCSI),
-    }
+    };
+    DrivePlace { target, bus }
 }
 
 /// A writable disk.
@@ -177,7 +184,7 @@ pub(super) struct CdXml<'a> {
 
 impl<'a> CdXml<'a> {
     pub(super) fn all(spec: &'a DomainSpec) -> Result<Vec<Self>, HypervisorError> {
-        let (target, bus) = drive(spec);
+        let DrivePlace { target, bus } = drive(spec);
         let mut drives = vec![Self::new(spec.vm, spec.cd.as_deref(), target, bus)?];
         let answers = if spec.extras.has_answers { spec.seed.as_deref() } else { None };
         // Their places follow those of the root disk, the first drive, and the data disks on SATA.

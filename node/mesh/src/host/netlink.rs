@@ -14,7 +14,7 @@ use rtnetlink::{Handle, IpVersion, LinkUnspec, LinkWireguard, RouteMessageBuilde
 use tokio::task::JoinHandle;
 
 use super::HostError;
-use super::plan::{PROTOCOL, Route, RouteTarget, Rule, Step, TABLE};
+use super::plan::{PROTOCOL, Route, RouteTarget, RoutingRule, Step, TABLE};
 
 /// The table number in the message header, which has only eight bits for it. Zero means that an attribute contains
 /// it.
@@ -135,7 +135,7 @@ impl Netlink {
         }
     }
 
-    pub(super) async fn rules(&self) -> Result<Vec<Rule>, HostError> {
+    pub(super) async fn rules(&self) -> Result<Vec<RoutingRule>, HostError> {
         let all: Vec<RuleMessage> = self
             .handle
             .rule()
@@ -189,7 +189,7 @@ fn absent_is_fine(done: Result<(), rtnetlink::Error>) -> Result<(), rtnetlink::E
     }
 }
 
-fn read_rule(message: &RuleMessage) -> Option<Rule> {
+fn read_rule(message: &RuleMessage) -> Option<RoutingRule> {
     let (mut ours, mut table) = (false, u32::from(message.header.table));
     let (mut preference, mut from_interface, mut to) = (0, None, Ipv4Addr::UNSPECIFIED);
     for attribute in &message.attributes {
@@ -203,10 +203,10 @@ fn read_rule(message: &RuleMessage) -> Option<Rule> {
         }
     }
     let to = Ipv4Net::new(to, message.header.dst_len).ok()?;
-    (ours && table == TABLE).then_some(Rule { preference, from_interface, to })
+    (ours && table == TABLE).then_some(RoutingRule { preference, from_interface, to })
 }
 
-fn write_rule(rule: &Rule) -> RuleMessage {
+fn write_rule(rule: &RoutingRule) -> RuleMessage {
     let mut message = RuleMessage::default();
     message.header.family = rtnetlink::packet_route::AddressFamily::Inet;
     message.header.dst_len = rule.to.prefix_len();

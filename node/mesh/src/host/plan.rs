@@ -52,7 +52,7 @@ pub struct Routing {
 
 /// A policy rule into our table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rule {
+pub struct RoutingRule {
     /// Its position among the rules.
     pub preference: u32,
     /// Match only packets from this interface.
@@ -81,8 +81,8 @@ pub enum RouteTarget {
 /// One change. Each may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    AddRule(Rule),
-    RemoveRule(Rule),
+    AddRule(RoutingRule),
+    RemoveRule(RoutingRule),
     /// Add a route, or replace the one to the same network.
     SetRoute(Route),
     RemoveRoute(Ipv4Net),
@@ -99,7 +99,7 @@ impl std::fmt::Display for Step {
     }
 }
 
-impl std::fmt::Display for Rule {
+impl std::fmt::Display for RoutingRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:", self.preference)?;
         if let Some(name) = &self.from_interface {
@@ -120,11 +120,15 @@ impl std::fmt::Display for Route {
     }
 }
 
-pub fn rules(routing: &Routing) -> Vec<Rule> {
+pub fn rules(routing: &Routing) -> Vec<RoutingRule> {
     vec![
-        Rule { preference: METADATA_PREFERENCE, from_interface: Some(routing.bridge.clone()), to: metadata_network() },
-        Rule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.cluster.trunc() },
-        Rule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.aliases },
+        RoutingRule {
+            preference: METADATA_PREFERENCE,
+            from_interface: Some(routing.bridge.clone()),
+            to: metadata_network(),
+        },
+        RoutingRule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.cluster.trunc() },
+        RoutingRule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.aliases },
     ]
 }
 
@@ -139,7 +143,7 @@ pub fn routes(routing: &Routing) -> Vec<Route> {
 
 /// The steps from our existing rules and routes to the wanted ones. Routes are added before the rules that lead to
 /// them, and removed after them.
-pub fn plan(rules: &[Rule], routes: &[Route], rules_seen: &[Rule], routes_seen: &[Route]) -> Vec<Step> {
+pub fn plan(rules: &[RoutingRule], routes: &[Route], rules_seen: &[RoutingRule], routes_seen: &[Route]) -> Vec<Step> {
     let mut steps = Vec::new();
     let there: HashSet<_> = routes_seen.iter().collect();
     let wanted: HashSet<_> = routes.iter().map(|route| route.to).collect();
@@ -176,7 +180,7 @@ mod tests {
         }
     }
 
-    fn check(routing: &Routing, rules_seen: &[Rule], routes_seen: &[Route], expected: Expect) {
+    fn check(routing: &Routing, rules_seen: &[RoutingRule], routes_seen: &[Route], expected: Expect) {
         let steps = plan(&rules(routing), &routes(routing), rules_seen, routes_seen);
         let text: String = steps.iter().map(|step| format!("{step}\n")).collect();
         expected.assert_eq(&text);

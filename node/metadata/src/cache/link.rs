@@ -16,6 +16,7 @@ use redis::{
 };
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+use waifud_common::retry::backoff;
 
 /// How long calls are blocked after a failure: initial and maximum.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -39,8 +40,8 @@ pub(super) struct Link {
 
 struct State {
     connection: Option<MultiplexedConnection>,
-    /// When the next call is allowed, and the length of the current pause; none while the breaker is closed.
-    open: Option<(Instant, Duration)>,
+    /// When the next call is allowed, and the number of failures in a row; none while the breaker is closed.
+    open: Option<(Instant, u32)>,
 }
 
 impl Link {
@@ -57,8 +58,8 @@ impl Link {
         let mut state = self.state();
         match state.open {
             Some((until, _)) if now < until => Err(CallError::Open),
-            Some((_, pause)) => {
-                state.open = Some((now + pause, pause));
+            Some((_, failures)) => {
+                state.open = Some((now + backoff(PAUSE.0, PAUSE.1, failures), failures));
                 Ok(())
             }
             None => Ok(()),
@@ -83,8 +84,8 @@ impl Link {
             state.open = None;
         } else {
             state.connection = None;
-            let pause = state.open.map_or(PAUSE.0, |(_, pause)| (pause * 2).min(PAUSE.1));
-            state.open = Some((Instant::now() + pause, pause));
+            let failures = state.open.map_or(1, |(_, failures)| failures + 1);
+            state.open = Some((Instant::now() + backoff(PAUSE.0, PAUSE.1, failures), failures));
         }
         result
     }

@@ -19,6 +19,7 @@ use std::{
 };
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
+use waifud_common::retry::backoff;
 use waifud_model::ids::VmId;
 
 /// The maximum size of the queue, in bytes: enough for a hundred VMs with the largest user-data, or some ten thousand
@@ -118,7 +119,8 @@ impl Queue {
 
 pub(super) async fn run(queue: Arc<Queue>, link: Arc<Link>, seal: Seal, ttl: Duration, stop: CancellationToken) {
     let work = async {
-        let (mut pause, mut last) = (AGAIN.0, None);
+        let mut failures = 0;
+        let mut last = None;
         loop {
             let Some((vm, change)) = queue.after(last) else {
                 queue.more.notified().await;
@@ -127,13 +129,13 @@ pub(super) async fn run(queue: Arc<Queue>, link: Arc<Link>, seal: Seal, ttl: Dur
             last = Some(vm);
             match write(&link, &seal, vm, &change, ttl).await {
                 Ok(()) => {
-                    pause = AGAIN.0;
+                    failures = 0;
                     queue.written(vm, &change);
                 }
                 Err(error) => {
                     log_error(&error);
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(AGAIN.1);
+                    failures += 1;
+                    tokio::time::sleep(backoff(AGAIN.0, AGAIN.1, failures)).await;
                 }
             }
         }

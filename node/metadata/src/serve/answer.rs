@@ -56,7 +56,7 @@ impl std::fmt::Debug for Service {
 
 impl Service {
     pub fn new(guests: Arc<dyn Guests>, tokens: Tokens, rate: Rate) -> Self {
-        let limiter = |rate| Arc::new(Limiter::new(rate));
+        let limiter = |rate| Arc::new(Limiter::new(rate, Instant::now));
         Self { guests, tokens, requests: limiter(rate), reports: limiter(phone_home::RATE) }
     }
 }
@@ -68,7 +68,7 @@ pub fn router(service: Service) -> Router {
 
 async fn answer(State(service): State<Service>, Extension(Peer(peer)): Extension<Peer>, request: Request) -> Response {
     let guest = *peer.ip();
-    if let Err(wait) = service.requests.admit(guest, Instant::now()) {
+    if let Err(wait) = service.requests.admit(&guest) {
         return again_after(StatusCode::TOO_MANY_REQUESTS, wait);
     }
     match look_up(&service, guest).await {
@@ -116,7 +116,7 @@ impl Service {
         if request.headers().contains_key(FORWARDED_FOR) {
             return StatusCode::FORBIDDEN.into_response();
         }
-        if let Err(wait) = self.reports.admit(guest, Instant::now()) {
+        if let Err(wait) = self.reports.admit(&guest) {
             return again_after(StatusCode::TOO_MANY_REQUESTS, wait);
         }
         match phone_home::read(documents, request).await {

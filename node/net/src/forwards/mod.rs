@@ -24,7 +24,7 @@ pub use host::{Interfaces, Socket, is_inside};
 use super::{
     NetworkError,
     firewall::nft,
-    nftables::{self, Family, Rule},
+    nftables::{self, Family, NftRule},
     turns,
 };
 use std::{collections::BTreeSet, fs, io, net::Ipv4Addr};
@@ -87,7 +87,7 @@ impl Entry {
 /// Keeps the kernel's table as it is wanted.
 #[derive(Debug, Default)]
 pub struct Filter {
-    written: Option<(Table, Vec<Rule>)>,
+    written: Option<(Table, Vec<NftRule>)>,
     /// The generation of the packet filter at which the rules were last seen.
     seen: u32,
 }

@@ -8,7 +8,7 @@ mod text;
 use super::{
     NetworkError, NetworkLayout,
     firewall::nft,
-    nftables::{self, Family, Rule},
+    nftables::{self, Family, NftRule},
     turns,
 };
 use async_trait::async_trait;
@@ -36,7 +36,7 @@ pub struct Filter {
 struct Written {
     policy: Arc<Policy>,
     ports: BTreeSet<u32>,
-    rules: Vec<Rule>,
+    rules: Vec<NftRule>,
     /// The generation of the packet filter at which the rules were last seen.
     seen: u32,
 }

@@ -40,7 +40,7 @@ pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u
         set("to_itself", "ipv4_addr . ipv4_addr", policy.guests.keys().map(|ip| format!("{ip} . {ip}"))),
     ]
     .concat();
-    let (parts, barriers) = barriers(policy);
+    let Barriers { parts, entries } = barriers(policy);
     let cards = set("cards", "ether_addr", policy.guests.values().map(|guest| guest.mac));
     let ports = set("ports", "iface_index", ports);
     let forwarded = MARK | NEEDS_RULE;
@@ -72,7 +72,7 @@ pub(super) fn render(layout: &NetworkLayout, policy: &Policy, ports: &BTreeSet<u
 		iifname "{MESH}" ip saddr & {hostmask} == 0.0.0.1 accept
 		ip daddr {METADATA} oifname "{MESH}" tcp dport 80 accept
 		ip saddr . ip daddr @to_itself accept
-{barriers}		ct state established add @passed {{ {CONNECTION} }}
+{entries}		ct state established add @passed {{ {CONNECTION} }}
 	}}
 	chain refuse {{
 		{CONTINUES} ct state new,invalid,untracked drop
@@ -108,8 +108,14 @@ table bridge {TABLE} {{
     )
 }
 
-/// The sets and chains of the barriers, and the rules that lead there.
-fn barriers(policy: &Policy) -> (String, String) {
+struct Barriers {
+    /// Their sets and chains.
+    parts: String,
+    /// The rules that lead there.
+    entries: String,
+}
+
+fn barriers(policy: &Policy) -> Barriers {
     let used = policy.selections.iter().filter(|(_, vms)| !vms.is_empty()).enumerate();
     let mut parts: String = used.clone().map(|(at, (_, vms))| set(&format!("labels{at}"), "ipv4_addr", vms)).collect();
     let selections = used.map(|(at, (labels, _))| (labels, format!("@labels{at}"))).collect();
@@ -137,7 +143,7 @@ fn barriers(policy: &Policy) -> (String, String) {
         parts += &set(&name, "ipv4_addr", vms);
         parts += &chain(&name, openings(&barrier.openings, &selections).chain(["goto refuse".to_owned()]));
     }
-    (parts, lines(entries))
+    Barriers { parts, entries: lines(entries) }
 }
 
 /// nft cannot compare the results of two lookups, so this compares the groups' numbers bit by bit.

@@ -12,7 +12,7 @@ use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
 };
-use waifud_control::ports::{self, BackupsError, Probe, Upload, WantedRepository};
+use waifud_control::ports::{self, BackupTargets, BackupsError, Probe, Upload, WantedRepository};
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,
@@ -71,8 +71,8 @@ impl Probe for NodeBackups {
 }
 
 #[async_trait]
-impl ports::Backups for NodeBackups {
-    async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError> {
+impl BackupTargets for NodeBackups {
+    async fn open(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError> {
         let is_wanted = wanted == WantedRepository::Existing;
         let is_known = matches!(wanted, WantedRepository::WithId(_));
         match backups::open_or_create(self.repositories.clone(), access, wanted).await {
@@ -87,16 +87,12 @@ impl ports::Backups for NodeBackups {
         }
     }
 
-    async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
-        tokio::time::timeout(ROOM_WITHIN, self.started.get()?.room(target)).await.ok()?
-    }
-
     async fn reach(&self, target: &Target) -> Option<Result<(), String>> {
         self.started.get()?.reach(target, PROBE_WITHIN).await
     }
 
-    fn is_drill(&self) -> bool {
-        self.is_drill
+    async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
+        tokio::time::timeout(ROOM_WITHIN, self.started.get()?.room(target)).await.ok()?
     }
 
     async fn sync(&self, target: &Target) -> Result<(), BackupsError> {
@@ -114,6 +110,13 @@ impl ports::Backups for NodeBackups {
     async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError> {
         let pruned = self.get().await?.prune(target, Some(by)).await?;
         Ok((ByteSize::bytes(pruned.freed), pruned.is_cramped))
+    }
+}
+
+#[async_trait]
+impl ports::Backups for NodeBackups {
+    fn is_drill(&self) -> bool {
+        self.is_drill
     }
 
     async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError> {

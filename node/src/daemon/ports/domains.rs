@@ -7,7 +7,7 @@ use waifud_api::{
     domain::Domain,
 };
 use waifud_common::causes::chain;
-use waifud_control::ports::{Domains, OwnDomain, Probe, StorageError};
+use waifud_control::ports::{Domains, OwnDomain, Probe, ReleasePlan, StorageError};
 use waifud_hypervisor::import::{Findings, Reading};
 use waifud_model::{node::Node, vm::Vm};
 
@@ -39,9 +39,8 @@ impl Domains for NodeStorage {
         Ok(own.collect())
     }
 
-    async fn plan_release(&self, vm: &Vm) -> Result<(String, Vec<String>), StorageError> {
-        let plan = self.jobs().await?.plan_release(vm).await.map_err(failed)?;
-        Ok((plan.domain, plan.changes))
+    async fn plan_release(&self, vm: &Vm) -> Result<ReleasePlan, StorageError> {
+        self.jobs().await?.plan_release(vm).await.map_err(failed)
     }
 }
 

@@ -31,7 +31,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
-use waifud_common::text::decode;
+use waifud_common::text::decode_lossy;
 use waifud_model::{
     size::ByteSize,
     template::{RemoteHead, Validator},
@@ -142,7 +142,7 @@ impl Downloader {
             return Err(DownloadError::NotText { url: public_url(&parse(url)?) }.into());
         }
         // The names of other files may have any encoding.
-        Ok(Some((body.head, decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())))
+        Ok(Some((body.head, decode_lossy(&bytes).into_owned())))
     }
 
     async fn send(&self, url: &str, checked: bool, condition: Condition<'_>) -> Result<Response, DownloadError> {

@@ -1,11 +1,11 @@
 //! Images that exist only by name, for simulations and the tests of whoever uses [`ImageStore`].
 
 use super::{ImageError, ImageStore};
-use crate::faults::Faults;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, path::PathBuf};
 use waifud_model::{digest::Blake3, template::TemplateVersion};
+use waifud_tasks::faults::Faults;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ImageOp {

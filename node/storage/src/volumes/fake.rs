@@ -2,7 +2,6 @@
 //! the real ones; [`Faults`] says when it does not.
 
 use super::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes, names::Which};
-use crate::faults::Faults;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::{
@@ -10,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat, vm::Vm};
+use waifud_tasks::faults::Faults;
 
 /// The operations that can be made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

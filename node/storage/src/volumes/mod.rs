@@ -68,7 +68,7 @@ pub use pools::{
     CephStatus, Claimant, Departure, DiskFile, DiskImportError, DomainNote, Hold, IncomingBlock, IncomingDisk,
     Leftover, Members, Move, Payload, PoolSettings, PoolStatus, Pools, PreparedSnapshot, SnapshotDisk, UnusedDisk,
 };
-pub use rbd::{CephAccess, Danger, ImageOwnership, Remote, ceph_path, fake as fake_ceph, is_on_ceph};
+pub use rbd::{CephAccess, Danger, ImageOwnership, MissingRight, Remote, ceph_path, fake as fake_ceph, is_on_ceph};
 pub use records::DiskPlaces;
 pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};

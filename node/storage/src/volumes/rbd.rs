@@ -15,6 +15,7 @@ mod watchers;
 
 pub use client::{CephAccess, Remote, is_on_ceph};
 pub use fence::ImageOwnership;
+pub use health::MissingRight;
 pub use names::ceph_path;
 pub use watchers::Danger;
 

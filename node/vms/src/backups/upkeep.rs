@@ -14,17 +14,18 @@ use tokio::time::Instant;
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock, zones},
+    retry::backoff,
 };
 use waifud_consensus::Role;
 use waifud_model::{
     backup::{self, BackupCommand, Target},
     ids::VmId,
     name::TargetName,
-    storage::{Interval, Rule, Schedules, Series},
+    storage::{Interval, ScheduleRule, Schedules, Series},
     time::Timestamp,
     vm::{Phase, Vm},
 };
-use waifud_tasks::{Next, Periodic, backoff};
+use waifud_tasks::{Next, Periodic};
 
 /// The shortest time between two looks at the settings, and between two runs of an activity.
 const TICK: Duration = Duration::from_secs(2);
@@ -68,7 +69,7 @@ struct Due {
     activity: Activity,
     target: Target,
     vm: Option<Vm>,
-    rule: Option<Rule>,
+    rule: Option<ScheduleRule>,
 }
 
 impl Due {
@@ -202,7 +203,7 @@ impl Backups {
             for target in targets.iter().filter(|target| self.may_write(target).is_ok()) {
                 let name = &target.name;
                 let mut rule = rules.remove(name);
-                if let Some(Rule { keep, .. }) = &mut rule {
+                if let Some(ScheduleRule { keep, .. }) = &mut rule {
                     let is_costly = !backup::expired(&all, name, keep, zones()).is_empty();
                     let series = Series { vm: id, target: Some(name.clone()) };
                     *keep = self.node.jobs.rule_in_force(series, keep.clone(), is_costly).await?;
@@ -268,7 +269,7 @@ impl Backups {
         &self,
         vm: Option<&Vm>,
         target: &Target,
-        rule: &Rule,
+        rule: &ScheduleRule,
         attempts: &mut Attempts,
     ) -> Result<()> {
         // An older state may have been put back. The next round then finds what the rule would cost.

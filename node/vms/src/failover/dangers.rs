@@ -3,6 +3,7 @@
 use crate::jobs::{Jobs, Result, queue::Work};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
+use waifud_control::ports::Diagnosis;
 use waifud_model::{
     ids::{NodeId, VmId},
     vm::{Phase, Vm},
@@ -19,11 +20,11 @@ const BETWEEN_VMS: Duration = Duration::from_secs(2);
 pub(crate) struct Seen {
     last: Option<(Which, Danger)>,
     /// What two looks in a row have found, and the remedy. waifud's own programs are clients for a moment too.
-    lasting: Option<(String, String)>,
+    lasting: Option<Diagnosis>,
 }
 
 impl Jobs {
-    pub fn danger(&self, vm: VmId) -> Option<(String, String)> {
+    pub fn danger(&self, vm: VmId) -> Option<Diagnosis> {
         self.on_ceph.lock().get(&vm)?.dangers.lasting.clone()
     }
 
@@ -67,8 +68,8 @@ impl Jobs {
         let before = std::mem::replace(last, found.clone());
         let now =
             found.filter(|found| Some(found) == before.as_ref()).map(|(which, danger)| describe(vm, &which, danger));
-        if let Some((seen, _)) = now.as_ref()
-            && now != *lasting
+        if let Some(Diagnosis { seen, .. }) = &now
+            && lasting.as_ref().is_none_or(|known| known.seen != *seen)
         {
             self.report(vm.id, seen.clone());
             self.wake(vm.id);
@@ -78,24 +79,24 @@ impl Jobs {
     }
 }
 
-fn describe(Vm { name, .. }: &Vm, which: &Which, danger: Danger) -> (String, String) {
+fn describe(Vm { name, .. }: &Vm, which: &Which, danger: Danger) -> Diagnosis {
     let disk = which.name().map_or_else(|| "root disk".to_owned(), |name| format!("disk {name}"));
     match danger {
-        Danger::Gone => (
-            format!("the image of its {disk} is gone from Ceph"),
-            format!(
+        Danger::Gone => Diagnosis {
+            seen: format!("the image of its {disk} is gone from Ceph"),
+            remedy: format!(
                 "if you have renamed it or moved it to the trash, undo that; otherwise: waifuctl backup restore {name}"
             ),
-        ),
-        Danger::Blocked(client) => (
-            format!("its guest is on Ceph's blocklist as {client}, and cannot use its {disk}"),
-            format!(
+        },
+        Danger::Blocked(client) => Diagnosis {
+            seen: format!("its guest is on Ceph's blocklist as {client}, and cannot use its {disk}"),
+            remedy: format!(
                 "make sure that no copy of this node runs; then: waifuctl stop {name} --force; waifuctl start {name}"
             ),
-        ),
-        Danger::SecondClient(client) => (
-            format!("another client of Ceph, at {client}, has its {disk} open"),
-            "end the program or the guest on that machine".to_owned(),
-        ),
+        },
+        Danger::SecondClient(client) => Diagnosis {
+            seen: format!("another client of Ceph, at {client}, has its {disk} open"),
+            remedy: "end the program or the guest on that machine".to_owned(),
+        },
     }
 }

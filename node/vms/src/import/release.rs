@@ -8,6 +8,7 @@ use crate::jobs::{JobError, Jobs, Pair, Result};
 use std::path::Path;
 use uuid::Uuid;
 use waifud_common::causes::chain;
+use waifud_control::ports::ReleasePlan;
 use waifud_hypervisor::{
     Element, ForeignChange, HypervisorError,
     import::{self, Place, PlainDomain},
@@ -21,14 +22,6 @@ use waifud_storage::volumes::{DataVolume, DomainNote, Which};
 
 /// Where libvirt's users keep disks. Those from pools go there.
 const IMAGES: &str = "/var/lib/libvirt/images";
-
-#[derive(Debug)]
-pub struct ReleasePlan {
-    /// The name of the plain domain.
-    pub domain: String,
-    /// What will be different, for users.
-    pub changes: Vec<String>,
-}
 
 /// The name and the UUID of the plain domain.
 fn identity(vm: &Vm) -> (&str, Uuid) {

@@ -7,7 +7,7 @@ use waifud_model::{
     digest::Blake3,
     ids::SnapshotId,
     migration::Moves,
-    storage::{DiskSet, KeepRule, Rule},
+    storage::{DiskSet, KeepRule, ScheduleRule},
     time::Timestamp,
 };
 use waifud_storage::volumes::{CHAIN_MERGE_FROM, Snapshot, SnapshotKind, Which};
@@ -24,7 +24,7 @@ fn scheduled(all: &[Snapshot]) -> impl Iterator<Item = &Snapshot> {
 }
 
 /// Whether the last run lacks its snapshot.
-pub(super) fn is_due(all: &[Snapshot], rule: &Rule, now: Timestamp) -> bool {
+pub(super) fn is_due(all: &[Snapshot], rule: &ScheduleRule, now: Timestamp) -> bool {
     rule.is_due(&Vec::from_iter(scheduled(all).map(|snapshot| snapshot.at)), now, zones())
 }
 
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn schedule_counts_only_its_own_snapshots() {
         let all = daily(&[Manual, Scheduled, Scheduled, Manual]);
-        let rule = Rule::new("1d".parse().unwrap(), "1d".parse().unwrap(), None, None, &Default::default());
+        let rule = ScheduleRule::new("1d".parse().unwrap(), "1d".parse().unwrap(), None, None, &Default::default());
         assert_eq!([0, 3, 4].map(|now| is_due(&all, &rule, day(now))), [true, false, true]);
         assert_eq!(beyond(&all, &"2d".parse().unwrap(), None), []);
         assert_eq!(beyond(&all, &"2d".parse().unwrap(), Some(day(4))), [all[1].id]);

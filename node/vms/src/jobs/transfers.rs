@@ -6,6 +6,7 @@ use super::{
 };
 use std::{path::Path, time::Duration};
 use tokio_util::sync::CancellationToken;
+use waifud_common::retry::backoff;
 use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
 use waifud_model::{change::VmChange, command::Actor, event::Change, ids::VmId, name::PoolName, storage::DiskSet};
 use waifud_storage::volumes::{GuestStep, Merge, NewDisk, VolumeError, Which, is_on_ceph};
@@ -213,14 +214,14 @@ impl Jobs {
 
     /// Waits until the guest's job has ended, or needs a pivot to end.
     async fn follow(&self, job: &Job) -> Result<bool> {
-        let mut pause = FIRST_LOOK;
+        let mut looks = 0;
         while let Some(running) = self.hypervisor.block_job(job.vm).await? {
             if running.is_ready {
                 return Ok(true);
             }
             job.task.progress(running.done, Some(running.total));
-            tokio::time::sleep(pause).await;
-            pause = LAST_LOOK.min(pause * 2);
+            looks += 1;
+            tokio::time::sleep(backoff(FIRST_LOOK, LAST_LOOK, looks)).await;
         }
         Ok(false)
     }

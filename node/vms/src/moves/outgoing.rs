@@ -179,8 +179,8 @@ impl Migrator {
         jobs.settle(id).await?;
         drop(disks);
         let load = self.load(vm, migration).await?;
-        if let Some((why, _)) = load.obstacle(vm, migration) {
-            return Err(MoveError::Obstacle(why).into());
+        if let Some(obstacle) = load.obstacle(vm, migration) {
+            return Err(MoveError::Obstacle(obstacle.why).into());
         }
         let note = MoveNote {
             id: migration.id,

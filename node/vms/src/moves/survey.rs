@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
+use waifud_api::migration::Obstacle;
 use waifud_common::causes::chain;
 use waifud_control::ports::{Judgement, Survey};
 use waifud_hypervisor::{HostFacts, libvirt::probe_xml};
@@ -51,7 +52,7 @@ impl Load {
     }
 
     /// Why the disks cannot take this route, and the remedy.
-    pub(crate) fn obstacle(&self, vm: &Vm, migration: &Migration) -> Option<(String, String)> {
+    pub(crate) fn obstacle(&self, vm: &Vm, migration: &Migration) -> Option<Obstacle> {
         let name = &vm.name;
         let to = &migration.to_name;
         let Route { pools, shared, .. } = &self.route;
@@ -61,16 +62,19 @@ impl Load {
             |(from, to): &(&PoolName, &PoolName)| from != to && pools.contains_key(*to) && is_shared([here, there], to);
         if let Some((from, pool)) = pools.iter().find(is_mixed) {
             let remedy = "move it without --pool; waifuctl disk move changes the pool of a disk".to_owned();
-            return Some((
-                format!("it has something in pool {pool} already, so what is in {from} cannot go there in a move"),
+            return Some(Obstacle {
+                why: format!("it has something in pool {pool} already, so what is in {from} cannot go there in a move"),
                 remedy,
-            ));
+            });
         }
         if let Some(pool) = shared.first()
             && self.leaves_snapshots
         {
             let remedy = "move it without --pool and --without-snapshots, to a node with the same pools".to_owned();
-            return Some((format!("its snapshots cannot stay behind, because {to} shares pool {pool}"), remedy));
+            return Some(Obstacle {
+                why: format!("its snapshots cannot stay behind, because {to} shares pool {pool}"),
+                remedy,
+            });
         }
         (self.leaves_snapshots && !migration.without_snapshots).then(|| {
             let uses_ceph = pools.iter().any(|(from, to)| is_on_ceph(here, from) || is_on_ceph(there, to));
@@ -78,7 +82,7 @@ impl Load {
             let remedy = format!(
                 "choose a pool of the same kind with --pool, or leave them behind: waifuctl migrate {name} --to {to} --without-snapshots"
             );
-            (format!("its snapshots cannot move {between}"), remedy)
+            Obstacle { why: format!("its snapshots cannot move {between}"), remedy }
         })
     }
 }
@@ -163,10 +167,10 @@ impl Migrator {
         let to = &migration.to_name;
         survey.obstacles.extend(load.obstacle(vm, migration));
         if let Err(error) = sizes_of(load.payload.images.iter()).await {
-            survey.obstacles.push((
-                format!("an image below its disks is missing: {}", chain(&error)),
-                "waifuctl doctor".to_owned(),
-            ));
+            survey.obstacles.push(Obstacle {
+                why: format!("an image below its disks is missing: {}", chain(&error)),
+                remedy: "waifuctl doctor".to_owned(),
+            });
         }
         let with_earlier = |(pool, bytes): (&PoolName, &ByteSize)| {
             (pool.clone(), *bytes + earlier.get(pool).copied().unwrap_or_default())
@@ -194,7 +198,9 @@ impl Migrator {
                 survey.bytes = survey.bytes.saturating_sub(has);
                 survey.erases = erases;
                 let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
-                survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));
+                survey.obstacles.extend(
+                    problems.into_iter().map(|why| Obstacle { why: format!("{to} {why}"), remedy: remedy.clone() }),
+                );
                 if let Some(guest) = &here.guest
                     && migration.mode == Mode::Live
                 {
@@ -208,17 +214,16 @@ impl Migrator {
                 survey.live_obstacles.extend(devices.or(started_with).map(|names| {
                     let why =
                         format!("the guest has devices of {} ({names}), which cannot follow it", load.nodes[0].name);
-                    (
-                        why,
-                        format!(
-                            "take them away with waifuctl set {name} --device '', and reboot it if that is pending"
-                        ),
-                    )
+                    let remedy = format!(
+                        "take them away with waifuctl set {name} --device '', and reboot it if that is pending"
+                    );
+                    Obstacle { why, remedy }
                 }));
             }
-            Err(why) => {
-                survey.obstacles.push((format!("{to} could not be asked: {why}"), "waifuctl doctor".to_owned()))
-            }
+            Err(why) => survey.obstacles.push(Obstacle {
+                why: format!("{to} could not be asked: {why}"),
+                remedy: "waifuctl doctor".to_owned(),
+            }),
         }
         Ok(survey)
     }
@@ -230,7 +235,7 @@ fn live_obstacles(
     nodes: &[Node; 2],
     [here, there]: [&HostFacts; 2],
     judgement: Option<&Judgement>,
-) -> Vec<(String, String)> {
+) -> Vec<Obstacle> {
     let [source, Node { name: to, .. }] = nodes;
     let of_guest = |path| here.guest.as_ref().and_then(|guest| guest.get(path));
     let kvm = of_guest("@type") == Some("kvm");
@@ -240,15 +245,18 @@ fn live_obstacles(
         let remedy = format!(
             "on {to}, put a new one from uuidgen into /etc/libvirt/libvirtd.conf as host_uuid, and restart libvirtd"
         );
-        found.push((format!("{to} has the same host UUID as {}, as cloned machines do", source.name), remedy));
+        found.push(Obstacle {
+            why: format!("{to} has the same host UUID as {}, as cloned machines do", source.name),
+            remedy,
+        });
     }
     found.extend(
         (kvm && here.cpu_vendor != there.cpu_vendor)
-            .then(|| (format!("{to} has a CPU of another vendor"), other_node())),
+            .then(|| Obstacle { why: format!("{to} has a CPU of another vendor"), remedy: other_node() }),
     );
     match judgement {
         Some(Judgement::Refused(why)) => {
-            found.push((format!("{to} cannot take the running guest: {why}"), other_node()))
+            found.push(Obstacle { why: format!("{to} cannot take the running guest: {why}"), remedy: other_node() })
         }
         // libvirt does not list the features of a guest that has all of its host's, as on Arm and in the emulator.
         Some(Judgement::Starts) if of_guest("cpu@mode") == Some("custom") => {}
@@ -258,7 +266,7 @@ fn live_obstacles(
 }
 
 /// What the descriptions of the two hosts suggest. Versions of libvirt name the same CPU differently, so this refuses too much.
-fn guessed_obstacles(vm: &Vm, kvm: bool, target: &Node, [here, there]: [&HostFacts; 2]) -> Vec<(String, String)> {
+fn guessed_obstacles(vm: &Vm, kvm: bool, target: &Node, [here, there]: [&HostFacts; 2]) -> Vec<Obstacle> {
     let name = &vm.name;
     let to = &target.name;
     let hardware = &vm.spec.hardware;
@@ -269,20 +277,19 @@ fn guessed_obstacles(vm: &Vm, kvm: bool, target: &Node, [here, there]: [&HostFac
     let machine = here.guest_machine.as_ref().filter(|machine| !there.machines.contains(*machine));
     let has_cpu = here.cpu.0 == there.cpu.0 && here.cpu.1.is_subset(&there.cpu.1);
     let all = [
-        (kvm && !target.capacity.kvm).then(|| (format!("{to} has no KVM"), "choose another node".to_owned())),
-        (kvm && has_host_cpu && !has_cpu)
-            .then(|| (format!("the guest has its host's CPU model, and {to} has another one"), baseline.clone())),
-        (has_host_cpu && there.qemu < here.qemu).then(|| {
-            (
-                format!("the guest has its host's CPU model, and {to} has the older QEMU {major}.{minor}"),
-                format!("upgrade QEMU on {to}; or {baseline}"),
-            )
+        (kvm && !target.capacity.kvm)
+            .then(|| Obstacle { why: format!("{to} has no KVM"), remedy: "choose another node".to_owned() }),
+        (kvm && has_host_cpu && !has_cpu).then(|| Obstacle {
+            why: format!("the guest has its host's CPU model, and {to} has another one"),
+            remedy: baseline.clone(),
         }),
-        machine.map(|machine| {
-            (
-                format!("QEMU {major}.{minor} on {to} lacks the guest's machine type {machine}"),
-                format!("upgrade QEMU on {to}"),
-            )
+        (has_host_cpu && there.qemu < here.qemu).then(|| Obstacle {
+            why: format!("the guest has its host's CPU model, and {to} has the older QEMU {major}.{minor}"),
+            remedy: format!("upgrade QEMU on {to}; or {baseline}"),
+        }),
+        machine.map(|machine| Obstacle {
+            why: format!("QEMU {major}.{minor} on {to} lacks the guest's machine type {machine}"),
+            remedy: format!("upgrade QEMU on {to}"),
         }),
     ];
     all.into_iter().flatten().collect()

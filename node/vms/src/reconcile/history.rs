@@ -8,6 +8,7 @@ use super::{
 };
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
+use waifud_common::retry::backoff;
 use waifud_hypervisor::{Domain, DomainState, OffReason};
 use waifud_model::{
     event::EventKind,
@@ -145,7 +146,7 @@ impl VmHistory {
             stopping: self.stopping.map(|began| now - began),
             boot_memory: self.boot_memory,
             restart_in: waited.map_or_else(Default::default, |waited| {
-                settings.restart.delay(self.restarts + 1).saturating_sub(waited)
+                backoff(settings.restart.0, settings.restart.1, self.restarts + 1).saturating_sub(waited)
             }),
             resumed: self.resumed.map(|at| now - at),
             adjusted: self.adjusted.1.iter().map(|(adjust, outcome)| (*adjust, outcome.since(now))).collect(),

@@ -32,7 +32,6 @@
 //! still on its way to other nodes (`gossip/src/peers/protocol.rs`), which would otherwise arrive late and override newer
 //! decisions. `docs/foreign-changes.md` describes what happens when other tools change domains.
 
-mod backoff;
 mod disk_jobs;
 mod domain_spec;
 mod execute;
@@ -57,7 +56,6 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-pub use backoff::Backoff;
 pub use disk_jobs::{DiskJobError, DiskJobs};
 pub use domain_spec::{DomainDefaults, Files};
 pub use domain_spec::{answer_file, cards};

@@ -5,12 +5,13 @@
 //! VM reports it.
 
 use super::{
-    Backoff, ProposeFailure, Proposer, Reconciler,
+    ProposeFailure, Proposer, Reconciler,
     overrides::{Override, Overrides, OverridesError},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
+use waifud_common::retry::backoff;
 use waifud_consensus::{Applied, Handle, ReadError};
 use waifud_model::{
     command::{Command, VmReport},
@@ -84,7 +85,6 @@ impl OverrideReplay {
 
     async fn replay_changes(mut self, mut applied: watch::Receiver<Applied>) {
         let mut changed = self.overrides.changed();
-        let backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
         let mut failures = 0;
         loop {
             changed.borrow_and_update();
@@ -102,7 +102,8 @@ impl OverrideReplay {
                 }
             }
             failures = if failed { failures + 1 } else { 0 };
-            let again = if failed { Some(Instant::now() + backoff.delay(failures)) } else { look_at };
+            let pause = backoff(Duration::from_millis(500), Duration::from_secs(5), failures);
+            let again = if failed { Some(Instant::now() + pause) } else { look_at };
             tokio::select! {
                 moved = changed.changed() => if moved.is_err() { return },
                 // The state of a busy cluster changes all the time, so changes only wake this loop when no timer is set.

@@ -2,13 +2,11 @@
 //! that a deleted VM is gone. They are sent in order and in batches by a task of their own, so nothing else here waits for the
 //! cluster. Without quorum the queue grows up to a limit; beyond it only history is lost, never state.
 
-use super::{
-    backoff::Backoff,
-    ports::{ProposeFailure, Proposer},
-};
+use super::ports::{ProposeFailure, Proposer};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::Notify;
+use waifud_common::retry::backoff;
 use waifud_model::{
     command::{Command, VmReport},
     ids::{Generation, VmId},
@@ -140,7 +138,6 @@ impl Reports {
                 (key, Command::ReportVmEvents(reports.collect()))
             }
         };
-        let backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
         let mut failures = 0;
         loop {
             match proposer.propose(&key, command.clone()).await {
@@ -149,7 +146,7 @@ impl Reports {
                 Err(ProposeFailure::NotNow(why)) => {
                     tracing::debug!(why, key, "could not send a report yet; it will be retried");
                     failures += 1;
-                    tokio::time::sleep(backoff.delay(failures)).await;
+                    tokio::time::sleep(backoff(Duration::from_millis(500), Duration::from_secs(10), failures)).await;
                 }
             }
         }

@@ -1,15 +1,15 @@
 //! The intervals, timeouts and limits of reconcile, each with its reason.
 
-use super::{backoff::Backoff, plan::GuestTimeouts};
+use super::plan::GuestTimeouts;
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub timeouts: GuestTimeouts,
-    /// The delay before a failed step is retried.
-    pub retry: Backoff,
-    /// The delay before a guest that died is started again.
-    pub restart: Backoff,
+    /// The delay before a failed step is retried: at first, and at most.
+    pub retry: (Duration, Duration),
+    /// The delay before a guest that died is started again: at first, and at most.
+    pub restart: (Duration, Duration),
     /// A guest that ran this long counts as stable: its restart delay begins again at the lowest value.
     pub stable_after: Duration,
     /// How often all domains are listed, to find changes that no event reported.
@@ -29,12 +29,12 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The defaults of a node, without spread.
+    /// The defaults of a node.
     pub fn new(boot: u64) -> Self {
         Self {
             timeouts: GuestTimeouts::default(),
-            retry: Backoff::new(Duration::from_secs(1), Duration::from_secs(60)),
-            restart: Backoff::new(Duration::from_secs(1), Duration::from_mins(5)),
+            retry: (Duration::from_secs(1), Duration::from_secs(60)),
+            restart: (Duration::from_secs(1), Duration::from_mins(5)),
             stable_after: Duration::from_mins(10),
             sweep: Duration::from_secs(30),
             look_again: Duration::from_mins(5),

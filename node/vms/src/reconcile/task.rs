@@ -23,7 +23,7 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
-use waifud_common::causes::chain;
+use waifud_common::{causes::chain, retry::backoff};
 use waifud_hypervisor::{Accel, DomainState, HypervisorError, OffReason};
 use waifud_model::{
     command::VmReport,
@@ -396,10 +396,10 @@ impl Task {
     fn failed(&mut self, step: Option<Step>, error: &StepError, desired: Option<&DesiredVm>) -> ControlFlow<(), Wait> {
         self.taken = None;
         self.failures = self.failures.saturating_add(1);
-        let settings = &self.shared.settings;
+        let (first, most) = self.shared.settings.retry;
         let forced_off_in = self.history.forced_off_in(Instant::now());
         // A guest that cannot be asked to shut down is forced off as soon as its grace period is over.
-        let wait = settings.retry.delay(self.failures).min(forced_off_in.unwrap_or(Duration::MAX));
+        let wait = backoff(first, most, self.failures).min(forced_off_in.unwrap_or(Duration::MAX));
         let causes = chain(error);
         tracing::warn!(vm = %self.id, ?step, error = causes, attempts = self.failures, "retrying after an error");
         let statuses = &self.shared.statuses;

@@ -36,6 +36,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
+    retry::backoff,
 };
 use waifud_model::{
     command::Command,
@@ -46,7 +47,7 @@ use waifud_model::{
     vm::{Phase, Vm},
 };
 use waifud_storage::volumes::VolumeError;
-use waifud_tasks::{Kind, Next, Periodic, backoff};
+use waifud_tasks::{Kind, Next, Periodic};
 
 /// How often a node looks at the replicas that it has, and for others in its pools.
 const LOOK_EVERY: Duration = Duration::from_mins(1);

@@ -93,6 +93,7 @@ impl RecoverySheet {
             (REGION, self.region.as_ref()),
             (CA, self.ca.as_ref()),
         ];
+        // Not shlex: it also writes backslashes in double quotes, which `word` reads literally, here and in 0.4.0.
         let line = |(name, value): (&str, Option<&String>)| {
             Some(format!("export {name}='{}'\n", value?.replace('\'', r"'\''")))
         };

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use std::{collections::VecDeque, fmt, time::Duration};
 use tokio::time::Instant;
+use waifud_common::retry::backoff;
 
 /// The connection is considered dead after this long without data. The server sends something at least every 15 s.
 const SILENCE: Duration = Duration::from_secs(45);
@@ -28,7 +29,8 @@ struct EventStream {
     last_id: String,
     open: Option<Open>,
     waiting: VecDeque<Frame>,
-    pause: Duration,
+    /// The attempts to connect since data last arrived.
+    attempts: u32,
     not_before: Option<Instant>,
 }
 
@@ -68,7 +70,7 @@ impl Client {
             last_id: String::new(),
             open: None,
             waiting: VecDeque::new(),
-            pause: FIRST_PAUSE,
+            attempts: 0,
             not_before: None,
         };
         futures::stream::unfold(state, |mut state| async move { Some((state.next().await, state)) })
@@ -94,8 +96,8 @@ impl EventStream {
         if let Some(not_before) = self.not_before {
             tokio::time::sleep_until(not_before).await;
         }
-        self.not_before = Some(Instant::now() + self.pause);
-        self.pause = (self.pause * 2).min(LAST_PAUSE);
+        self.attempts += 1;
+        self.not_before = Some(Instant::now() + backoff(FIRST_PAUSE, LAST_PAUSE, self.attempts));
         let resumed = !self.last_id.is_empty();
         let since = self.query.since.filter(|_| !resumed);
         let query = EventsQuery { since, ..self.query.clone() };
@@ -121,7 +123,7 @@ impl EventStream {
             if !open.parser.last_id().is_empty() {
                 open.parser.last_id().clone_into(&mut self.last_id);
             }
-            self.pause = FIRST_PAUSE;
+            self.attempts = 0;
             self.open = Some(open);
         }
     }

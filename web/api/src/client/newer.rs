@@ -33,7 +33,7 @@ pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<(T, Vec<String>),
         if message.starts_with("unknown field ") && remove(&mut value, error.path()).is_some() {
             continue;
         }
-        let Some((word, known)) = unknown(&message) else { break };
+        let Some(Replacement { word, known }) = unknown(&message) else { break };
         let Some(key) = key(&value, error.path().iter(), &word) else { break };
         replace(&mut value, &key, &key, &word, &known);
         warnings.push(format!("this client is older than the cluster: it takes {key} {word:?} for {known:?}"));
@@ -55,14 +55,20 @@ fn remove(mut value: &mut Value, path: &Path) -> Option<Value> {
     value.as_object_mut()?.remove(field.as_str())
 }
 
+/// An unknown value, and the known one that stands in for it.
+struct Replacement {
+    word: String,
+    known: String,
+}
+
 /// Extracts the unknown value and chooses its replacement from serde's message: "unknown variant `x`, expected one of
 /// `a`, `b`".
-fn unknown(message: &str) -> Option<(String, String)> {
+fn unknown(message: &str) -> Option<Replacement> {
     let mut quoted = message.strip_prefix("unknown variant ")?.split('`').skip(1).step_by(2);
     let word = quoted.next()?.to_owned();
     let known: Vec<_> = quoted.collect();
     let vague = VAGUE.into_iter().find(|vague| known.contains(vague));
-    Some((word, vague.or(known.first().copied())?.to_owned()))
+    Some(Replacement { word, known: vague.or(known.first().copied())?.to_owned() })
 }
 
 /// The name of the field with the unknown value: the last one of the path, or one in the object at the path.

@@ -19,6 +19,7 @@ use futures::future::BoxFuture;
 use reqwest::{Method, Response, header::CONTENT_TYPE};
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::Instant;
+use waifud_common::retry::backoff;
 
 /// The first pause between rounds, which doubles each time. A new leader is usually elected within half a second.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -96,17 +97,18 @@ impl Client {
     /// Sends `request` and returns a successful response, whose body is still unread.
     pub(super) async fn send(&self, request: &Request) -> Result<(Endpoint, Response), ClientError> {
         let deadline = Instant::now() + self.inner.config.retry_for;
-        let mut pause = FIRST_PAUSE;
+        let mut failures = 0;
         loop {
             let problem = match self.round(request).await? {
                 Ok(success) => return Ok(success),
                 Err(problem) => problem,
             };
+            failures += 1;
+            let pause = backoff(FIRST_PAUSE, LAST_PAUSE, failures);
             if Instant::now() + pause > deadline {
                 return Err(ClientError::Problem(Box::new(problem)));
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LAST_PAUSE);
         }
     }
 

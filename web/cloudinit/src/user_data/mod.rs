@@ -63,11 +63,6 @@ pub enum CheckError {
         /// Its size in bytes.
         len: usize,
     },
-    #[error("line {line}: it is not UTF-8; save it as UTF-8, or compress it with gzip")]
-    NotText {
-        /// The line of the first invalid byte.
-        line: usize,
-    },
     #[error(transparent)]
     Encoding(#[from] TextError),
     #[error(
@@ -122,8 +117,7 @@ impl CheckError {
         match self {
             Self::Empty | Self::TooLarge { .. } => None,
             Self::ByteOrderMark | Self::Unrecognised { .. } => Some(1),
-            Self::Encoding(error) => error.line(),
-            Self::NotText { line }
+            Self::Encoding(TextError { line })
             | Self::Yaml { line, .. }
             | Self::Unloadable { line, .. }
             | Self::Unrendered { line }
@@ -173,14 +167,9 @@ fn limit(bytes: &[u8]) -> Result<(), CheckError> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, CheckError> {
-    match decode(bytes) {
-        Ok(Cow::Borrowed(text)) if text.len() == bytes.len() => Ok(text),
-        Ok(_) => Err(CheckError::ByteOrderMark),
-        // Text in an encoding such as Windows-1252 consists mostly of ASCII.
-        Err(TextError::NotUtf8 { line }) if bytes.iter().filter(|byte| byte.is_ascii()).count() <= bytes.len() / 2 => {
-            Err(CheckError::NotText { line })
-        }
-        Err(error) => Err(error.into()),
+    match decode(bytes)? {
+        Cow::Borrowed(text) if text.len() == bytes.len() => Ok(text),
+        _ => Err(CheckError::ByteOrderMark),
     }
 }
 
@@ -209,7 +198,12 @@ fn fix(text: &str) -> &'static str {
     let has = |name: &str| keys.iter().any(|(key, _)| key.text() == Some(name));
     let first = text.trim_start().lines().next().unwrap_or_default().to_ascii_lowercase().replace([' ', '_'], "-");
     let is_kind = |line: &str| ["#!", "#cloud-", "## template: jinja"].iter().any(|kind| line.starts_with(kind));
-    if BASE64.decode(text.split_whitespace().collect::<String>()).is_ok_and(|bytes| Kind::of(&bytes) != Kind::Unknown) {
+    if text.contains('\0') {
+        "it contains NUL characters: save the file as UTF-8"
+    } else if BASE64
+        .decode(text.split_whitespace().collect::<String>())
+        .is_ok_and(|bytes| Kind::of(&bytes) != Kind::Unknown)
+    {
         "it is encoded in base64: give it decoded; for OpenTofu's cloudinit_config, set gzip and base64_encode to false"
     } else if has("variant") && has("version") {
         "it looks like a Butane configuration: convert it to Ignition with butane, and give the result"

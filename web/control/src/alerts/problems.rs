@@ -8,7 +8,7 @@ use crate::{
     Control,
     error::ControlError,
     failover::replica::silenced,
-    ports::{DiskSpace, Observed, Outlook},
+    ports::{Diagnosis, DiskSpace, Observed, Outlook},
     view::{self, quorum_status},
 };
 use std::{
@@ -49,8 +49,14 @@ struct Examination<'a> {
     outlooks: BTreeMap<VmId, Outlook>,
 }
 
-/// A condition: its kind, its judge, its part, and the minutes that it must last.
-struct Rule<'a>(&'a str, Judge, &'a str, u64);
+/// A condition that raises an [`Alert`] with this kind, judge and part.
+struct AlertCondition<'a> {
+    kind: &'a str,
+    judge: Judge,
+    part: &'a str,
+    /// How long it must hold before the alert is raised.
+    minutes: u64,
+}
 
 pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -> Result<Found, ControlError> {
     let me = control.node;
@@ -94,7 +100,8 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     for (pool, warning) in crate::placement::room::overpromised(control).await? {
         let subject = format!("pool {pool} on {} is filling up", control.name);
         let body = format!("{}. When it is full, its VMs are paused.", warning.as_deref().unwrap_or_default());
-        all.note(Rule("disk_full", Judge::Node(me), pool.as_str(), 10), Some(warning.is_some()), subject, &body);
+        let condition = AlertCondition { kind: "disk_full", judge: Judge::Node(me), part: pool.as_str(), minutes: 10 };
+        all.note(condition, Some(warning.is_some()), subject, &body);
     }
     if leads {
         all.cluster(&status, open).await?;
@@ -137,7 +144,8 @@ async fn may_be_off(control: &Control, meant: Vec<NodeId>) -> Result<BTreeSet<No
 
 impl Examination<'_> {
     /// Notes whether a condition holds, if that is known.
-    fn note(&mut self, Rule(kind, judge, part, minutes): Rule<'_>, holds: Option<bool>, subject: String, body: &str) {
+    fn note(&mut self, condition: AlertCondition<'_>, holds: Option<bool>, subject: String, body: &str) {
+        let AlertCondition { kind, judge, part, minutes } = condition;
         let alert = Alert { kind: kind.to_owned(), judge, part: part.to_owned(), subject, since: self.now };
         match holds {
             Some(true) => self.problems.push(Problem::new(alert, Duration::from_mins(minutes), body.to_owned())),
@@ -147,8 +155,8 @@ impl Examination<'_> {
     }
 
     /// The same for a condition that the doctor explains, in the findings with this name or word.
-    fn note_for_doctor(&mut self, rule: Rule<'_>, holds: bool, subject: String, topic: &str) {
-        self.note(rule, Some(holds), subject, "waifuctl doctor shows what that means, and what to do.");
+    fn note_for_doctor(&mut self, condition: AlertCondition<'_>, holds: bool, subject: String, topic: &str) {
+        self.note(condition, Some(holds), subject, "waifuctl doctor shows what that means, and what to do.");
         self.problems.last_mut().into_iter().filter(|_| holds).for_each(|last| last.topic = Some(topic.to_owned()));
     }
 
@@ -232,17 +240,15 @@ impl Examination<'_> {
         });
         let holds = if is_at_risk { halted.is_some().then_some(true) } else { Some(false) };
         let body = format!("{} {RISK}", halted.unwrap_or_default());
-        self.note(Rule("quorum_at_risk", Judge::Leader, "", 15), holds, "the quorum is at risk".to_owned(), &body);
+        let condition = AlertCondition { kind: "quorum_at_risk", judge: Judge::Leader, part: "", minutes: 15 };
+        self.note(condition, holds, "the quorum is at risk".to_owned(), &body);
         for target in self.control.consensus.read(|view| view.backup_targets()).await? {
-            let room = self.control.backups.room(&target).await;
+            let room = self.control.backup_targets.room(&target).await;
             let subject = format!("the backup target {} is almost full", target.name);
             let body = "When it is full, backups fail. Keep fewer of them, or enlarge the file system.";
-            self.note(
-                Rule("target_full", Judge::Leader, target.name.as_str(), 10),
-                room.map(|(free, size)| is_tight(free, size)),
-                subject,
-                body,
-            );
+            let condition =
+                AlertCondition { kind: "target_full", judge: Judge::Leader, part: target.name.as_str(), minutes: 10 };
+            self.note(condition, room.map(|(free, size)| is_tight(free, size)), subject, body);
         }
         Ok(())
     }
@@ -264,13 +270,14 @@ impl Examination<'_> {
         );
         for id in self.observed.nodes.values().filter(|seen| seen.alive).flat_map(|seen| seen.silenced.clone()) {
             let vm = self.control.consensus.read(move |view| view.vm(id)).await?;
-            body.extend(vm.map(|vm| format!("\nBut {}.\n", silenced(&vm).0)));
+            body.extend(vm.map(|vm| format!("\nBut {}.\n", silenced(&vm).seen)));
         }
         for node in &silent {
             body += &format!("\nIt does not hear {}. {}", node.name, self.load_of(node).await?.0);
         }
         let subject = format!("{} has no quorum", self.control.name);
-        self.note(Rule(NO_QUORUM, Judge::Leader, "", 1), Some(true), subject, &body);
+        let condition = AlertCondition { kind: NO_QUORUM, judge: Judge::Leader, part: "", minutes: 1 };
+        self.note(condition, Some(true), subject, &body);
         Ok(())
     }
 
@@ -282,21 +289,23 @@ impl Examination<'_> {
         for DiskSpace { directory, free, size } in &readings.disks {
             let body = format!("{free} of {size} are free. When it is full, guests that write are paused.");
             let subject = format!("{directory} on {name} is almost full");
-            self.note(Rule("disk_full", me, directory, 10), Some(is_tight(*free, *size)), subject, &body);
+            let condition = AlertCondition { kind: "disk_full", judge: me, part: directory, minutes: 10 };
+            self.note(condition, Some(is_tight(*free, *size)), subject, &body);
         }
         for (pool, reading) in control.observer.pools(control.node) {
             let subject = format!("pool {pool} on {name} is {}", reading.health);
-            let rule = Rule("pool_unhealthy", me, pool.as_str(), 5);
-            self.note_for_doctor(rule, reading.health != PoolHealth::Ok, subject, pool.as_str());
+            let condition = AlertCondition { kind: "pool_unhealthy", judge: me, part: pool.as_str(), minutes: 5 };
+            self.note_for_doctor(condition, reading.health != PoolHealth::Ok, subject, pool.as_str());
         }
         for (certificate, at) in readings.certificates {
             let subject = format!("a certificate ({certificate}) of {name} expires at {}", Time(at));
-            let rule = Rule("certificate", me, certificate, 60);
-            self.note_for_doctor(rule, at.since(self.now) < CERTIFICATE_LEFT, subject, "certificates");
+            let condition = AlertCondition { kind: "certificate", judge: me, part: certificate, minutes: 60 };
+            self.note_for_doctor(condition, at.since(self.now) < CERTIFICATE_LEFT, subject, "certificates");
         }
         let is_unknown = own.iter().any(|vm| view::vm_status(vm, &self.observed).state == VmState::Unknown);
         let subject = format!("libvirt on {name} does not answer");
-        self.note_for_doctor(Rule("vms_unknown", me, "", 10), is_unknown, subject, "libvirt");
+        let condition = AlertCondition { kind: "vms_unknown", judge: me, part: "", minutes: 10 };
+        self.note_for_doctor(condition, is_unknown, subject, "libvirt");
     }
 
     fn vm(&mut self, vm: &Vm, backups: Option<&BackupStatus>, open: &BTreeMap<String, Alert>) {
@@ -307,37 +316,34 @@ impl Examination<'_> {
         let error = details.last_error.map(|error| error.message);
         let why = error.clone().or(details.held).or(details.doing).unwrap_or_else(|| format!("It is {}.", seen.state));
         let is_down = (seen.state != VmState::Unknown).then(|| view::is_down(vm, seen.state));
-        self.note(Rule("vm_down", owner, "", 10), is_down, format!("VM {name} should run and does not"), &why);
+        let condition = AlertCondition { kind: "vm_down", judge: owner, part: "", minutes: 10 };
+        self.note(condition, is_down, format!("VM {name} should run and does not"), &why);
         let subject = format!("a merge, a move or a scheduled snapshot of VM {name} keeps failing");
-        let has_failed = self.control.storage.upkeep_has_failed(vm);
-        self.note_for_doctor(Rule("disk_upkeep", owner, "", 30), has_failed, subject, name.as_str());
-        let body = self.control.storage.danger(vm).map(|(seen, remedy)| format!("{name}: {seen}.\n\nTo do: {remedy}"));
+        let has_failed = self.control.disk_status.upkeep_has_failed(vm);
+        let condition = AlertCondition { kind: "disk_upkeep", judge: owner, part: "", minutes: 30 };
+        self.note_for_doctor(condition, has_failed, subject, name.as_str());
+        let danger = self.control.disk_status.danger(vm);
+        let body = danger.map(|Diagnosis { seen, remedy }| format!("{name}: {seen}.\n\nTo do: {remedy}"));
         let subject = format!("a disk of VM {name} on Ceph is in danger");
-        self.note(Rule("disk_in_danger", owner, "", 0), Some(body.is_some()), subject, &body.unwrap_or_default());
+        let condition = AlertCondition { kind: "disk_in_danger", judge: owner, part: "", minutes: 0 };
+        self.note(condition, Some(body.is_some()), subject, &body.unwrap_or_default());
         self.backup(owner, &format!("VM {name}"), backups);
         if let Some((record, replica)) = vm.moves.replica.as_ref().zip(seen.replica) {
             // A silent node has its own message.
             let is_seen = self.is_alive(record.node);
-            let problem = self.control.storage.replica_problem(vm.id);
+            let problem = self.control.failovers.replica_problem(vm.id);
             let waits = "No round has failed. One takes long, or waits for a move or a merge.";
             let show = problem.map_or(waits.to_owned(), |why| format!("The last round failed: {why}"));
             let is_stale = is_seen.then(|| replica.stale_at.is_some_and(|at| at.0 < self.now));
-            self.note(
-                Rule("replica_stale", owner, "", 10),
-                is_stale,
-                format!("the replica of VM {name} is stale"),
-                &show,
-            );
+            let condition = AlertCondition { kind: "replica_stale", judge: owner, part: "", minutes: 10 };
+            self.note(condition, is_stale, format!("the replica of VM {name} is stale"), &show);
             let subject = format!("the replica of VM {name} has no complete copy");
-            self.note(
-                Rule("replica_incomplete", owner, "", 360),
-                is_seen.then_some(replica.at.is_none()),
-                subject,
-                &show,
-            );
+            let condition = AlertCondition { kind: "replica_incomplete", judge: owner, part: "", minutes: 360 };
+            self.note(condition, is_seen.then_some(replica.at.is_none()), subject, &show);
         }
         if let Some(why) = seen.protection.and_then(|protection| protection.silenced) {
-            self.note(Rule("vm_silenced", owner, "", 1), Some(true), format!("VM {name} is cut off the network"), &why);
+            let condition = AlertCondition { kind: "vm_silenced", judge: owner, part: "", minutes: 1 };
+            self.note(condition, Some(true), format!("VM {name} is cut off the network"), &why);
         }
         let Some(alert) = losses::failover_alert(vm, &self.control.name, self.now) else { return };
         // The leader tells of it.
@@ -361,7 +367,8 @@ impl Examination<'_> {
             Some(why) => format!("The last attempt failed: {why}"),
             None => "No attempt has failed. A backup or its verification takes long, or has not begun.".to_owned(),
         };
-        self.note(Rule("backup_overdue", judge, "", 360), Some(is_overdue), subject, &body);
+        let condition = AlertCondition { kind: "backup_overdue", judge, part: "", minutes: 360 };
+        self.note(condition, Some(is_overdue), subject, &body);
     }
 }
 

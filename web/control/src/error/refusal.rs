@@ -131,5 +131,5 @@ pub fn for_migration(Vm { name: vm, spec, .. }: &Vm, node: &NodeName, why: &Node
 
 /// The command that gives a node this label.
 pub(crate) fn label_node(node: &NodeName, key: &str, value: &str) -> String {
-    format!("waifuctl node label {node} {key}='{}'", value.replace('\'', r"'\''"))
+    format!("waifuctl node label {node} {key}={}", waifud_common::shell::quote(value))
 }

@@ -1,11 +1,19 @@
-//! Decides whether a VM is due to fail over by itself, and to which node one on Ceph goes. Pure.
+//! Decides whether this node takes a VM over now, on Ceph or with its replica, or why the VM stays down. Pure.
+//!
+//! Some facts are slow to get, so [`decide`] asks for one at a time, and is called again with the answer. A failover to a replica
+//! depends on the VM's [lease](waifud_model::lease), and not on gossip.
 //!
 //! This only decides when. A wrong decision restarts a guest without need, but cannot let two guests write: that depends on the
 //! fence or the lease alone.
 
+use super::{
+    Judged,
+    replica::{stays, why_unprotected},
+};
 use crate::{
     error::ControlError,
-    ports::{CephStatus, Observed},
+    placement::candidates::unhealthy_pool,
+    ports::{CephStatus, GivenLease, Judgement, Observed, PoolReadings},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,8 +23,11 @@ use std::{
 use waifud_api::problem::ProblemCode;
 use waifud_model::{
     ids::{NodeId, VmId},
-    name::PoolName,
-    placement::{self, Candidate, Request},
+    lease::LeaseCommand,
+    name::{NodeName, PoolName},
+    placement::{NO_LIBVIRT, NodeRejection, PlacementError},
+    replica::Point,
+    storage::PoolHealth,
     time::Timestamp,
     vm::{Desired, Phase, Vm},
 };
@@ -73,43 +84,160 @@ impl Silences {
         self.of_lost(node).is_some() || self.lost_pools.iter().any(|(of, _)| *of == node)
     }
 
-    /// All that decides which VMs are due: the observed nodes that are not lost, whether those that were never observed are, and more.
-    pub(super) fn verdicts(&self) -> impl PartialEq + use<> {
-        let present = self.observed.nodes.keys().copied().filter(|node| self.of_lost(*node).is_none());
-        let has_watched = self.now.since(self.watched_since) >= LOST_AFTER;
-        (Vec::from_iter(present), has_watched, self.awaited.clone(), self.lost_pools.clone(), self.leases.clone())
+    pub(super) fn due_inputs(&self) -> DueInputs {
+        DueInputs {
+            not_lost: self.observed.nodes.keys().copied().filter(|node| self.of_lost(*node).is_none()).collect(),
+            has_watched: self.now.since(self.watched_since) >= LOST_AFTER,
+            awaited: self.awaited.clone(),
+            lost_pools: self.lost_pools.clone(),
+            leases: self.leases.clone(),
+        }
     }
+}
+
+/// The inputs of [`Silences::is_due`], without the times. While they and the replicated state stay equal, the same VMs are due.
+#[derive(PartialEq)]
+pub(super) struct DueInputs {
+    /// The observed nodes that do not count as lost.
+    not_lost: Vec<NodeId>,
+    /// Whether this node has watched for [`LOST_AFTER`]. From then on, a node that it has never observed counts as lost.
+    has_watched: bool,
+    awaited: BTreeSet<NodeId>,
+    lost_pools: BTreeSet<(NodeId, PoolName)>,
+    leases: BTreeMap<VmId, bool>,
 }
 
 pub(super) struct Situation<'a> {
     pub(super) silences: &'a Silences,
-    pub(super) is_leader: bool,
-    pub(super) request: Request,
-    pub(super) candidates: Vec<Candidate>,
-    /// None until it was asked, which starts several programs.
-    pub(super) ceph: Option<CephStatus>,
+    /// This node's name.
+    pub(super) name: &'a NodeName,
+    pub(super) now: Timestamp,
+    /// Whether the VM has no replica, and all its disks on Ceph.
+    pub(super) is_on_ceph: bool,
 }
 
-pub(super) enum Action<'a> {
+/// The answers to the earlier [`Action`]s for one VM. Each is none until [`decide`] has asked for it.
+#[derive(Default)]
+pub(super) struct Probed {
+    pub(super) chosen: Option<Chosen>,
+    pub(super) ceph: Option<CephStatus>,
+    pub(super) replica: Option<ReplicaStatus>,
+    pub(super) host: Option<HostStatus>,
+    pub(super) libvirt: Option<Judged>,
+}
+
+/// The result of placement for a VM on Ceph.
+pub(super) struct Chosen {
+    pub(super) node: Result<NodeId, PlacementError>,
+    /// Whether this node was the leader then.
+    pub(super) is_leader: bool,
+}
+
+/// What this node has of a VM with a replica.
+pub(super) struct ReplicaStatus {
+    pub(super) point: Option<Point>,
+    pub(super) lease: Option<GivenLease>,
+    /// Whether both were read after the lease was seized, so that they can no longer change.
+    pub(super) is_seized: bool,
+}
+
+/// What this node observes of itself.
+pub(super) struct HostStatus {
+    pub(super) is_libvirt_down: bool,
+    pub(super) pools: PoolReadings,
+}
+
+#[derive(Debug)]
+pub(super) enum Action {
     /// The VM stays, or another node takes it.
     Nothing,
+    /// Runs placement, which may ask the libvirt of other nodes.
+    ChooseNode,
+    /// This starts several programs.
     AskCeph,
-    FailOverHere(&'a CephStatus),
+    FailOverOnCeph(CephStatus),
+    /// With `seize`, the lease is no longer renewed or given back.
+    ReadReplica {
+        seize: bool,
+    },
+    ReadHost,
+    AskLibvirt,
+    FailOverToReplica(LeaseCommand),
 }
 
 /// An error says why a VM that is due stays down.
-pub(super) fn decide<'a>(vm: &Vm, situation: &'a Situation<'_>) -> Result<Action<'a>, ControlError> {
-    let Situation { silences, is_leader, request, candidates, ceph } = situation;
-    if !silences.is_due(vm) {
-        return Ok(Action::Nothing);
+pub(super) fn decide(vm: &Vm, situation: &Situation<'_>, probed: &Probed) -> Result<Action, ControlError> {
+    if !situation.silences.is_due(vm) {
+        Ok(Action::Nothing)
+    } else if vm.moves.replica.is_some() {
+        with_replica(vm, situation, probed)
+    } else if situation.is_on_ceph {
+        on_ceph(vm, situation.silences.me, probed)
+    } else {
+        Ok(Action::Nothing)
     }
-    match placement::place(request, candidates) {
-        Ok(chosen) if chosen.node == silences.me => {}
+}
+
+/// Seizing the lease cuts off a guest that still runs, so every check comes before it. The checks then run again, because the
+/// lease and the point may have changed meanwhile.
+fn with_replica(vm: &Vm, situation: &Situation<'_>, probed: &Probed) -> Result<Action, ControlError> {
+    if let Some(why) = why_unprotected(vm) {
+        return Err(stays(vm, why));
+    }
+    let replica = vm.replica_to_lease(situation.now).map_err(|why| stays(vm, why))?;
+
+    let Some(status) = &probed.replica else { return Ok(Action::ReadReplica { seize: false }) };
+    let lease = status.lease.filter(|lease| Some(lease.number) == vm.held_lease());
+    let lease = lease.ok_or_else(|| stays(vm, "its node has given its lease back".to_owned()))?;
+    let point = status.point.as_ref().ok_or_else(|| stays(vm, "its replica has no complete copy".to_owned()))?;
+    // An earlier run of the daemon has renewed it only within the limit.
+    let lost = lease.until.map_or(vm.max_loss(replica), |until| until.since(point.at));
+    if let Some(why) = vm.flaw_of(replica, point, lost) {
+        return Err(stays(vm, why));
+    }
+
+    let name = situation.name;
+    let refuse = |why: String| ControlError::Conflict {
+        code: ProblemCode::NoNodeFits,
+        detail: format!("{name} {why}"),
+        remedy: format!("mend that on {name}; it then starts by itself"),
+    };
+    let Some(host) = &probed.host else { return Ok(Action::ReadHost) };
+    if host.is_libvirt_down {
+        return Err(refuse(NO_LIBVIRT.to_owned()));
+    }
+    let mut unusable = host.pools.clone();
+    unusable.retain(|_, pool| pool.health >= PoolHealth::Full);
+    if let Some(why) = unhealthy_pool(&unusable, vm.spec.disks().map(|(pool, _)| pool)) {
+        return Err(refuse(why));
+    }
+    let Some(libvirt) = &probed.libvirt else { return Ok(Action::AskLibvirt) };
+    if let Some(Judgement::Refused(why)) = &libvirt.judgement {
+        return Err(refuse(NodeRejection::CannotStart(why.clone()).to_string()));
+    }
+
+    if !status.is_seized {
+        return Ok(Action::ReadReplica { seize: true });
+    }
+    Ok(Action::FailOverToReplica(LeaseCommand::FailOver {
+        vm: vm.id,
+        number: lease.number,
+        point: Box::new(point.clone()),
+        lost: lost.as_millis().div_ceil(1000) as u32,
+        expect: vm.generation,
+        any_platform: libvirt.any_platform,
+    }))
+}
+
+fn on_ceph(vm: &Vm, me: NodeId, probed: &Probed) -> Result<Action, ControlError> {
+    let Some(chosen) = &probed.chosen else { return Ok(Action::ChooseNode) };
+    match &chosen.node {
+        Ok(node) if *node == me => {}
         // Every node finds this, and one report is enough.
-        Err(refusal) if *is_leader => return Err(ControlError::Refused(refusal)),
+        Err(refusal) if chosen.is_leader => return Err(ControlError::Refused(refusal.clone())),
         _ => return Ok(Action::Nothing),
     }
-    let Some(ceph) = ceph else { return Ok(Action::AskCeph) };
+    let Some(ceph) = &probed.ceph else { return Ok(Action::AskCeph) };
     check_whole(vm, ceph)?;
     // Only the daemon may have died, or the network between the nodes.
     if !ceph.watchers.is_empty() {
@@ -122,7 +250,7 @@ pub(super) fn decide<'a>(vm: &Vm, situation: &'a Situation<'_>) -> Result<Action
             remedy: format!("to start it with that record: waifuctl failover {}", vm.name),
         });
     }
-    Ok(Action::FailOverHere(ceph))
+    Ok(Action::FailOverOnCeph(ceph.clone()))
 }
 
 /// Fails unless Ceph has all disks of the VM.
@@ -151,97 +279,4 @@ pub fn still_runs(Vm { name, .. }: &Vm, CephStatus { watchers, .. }: &CephStatus
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use waifud_model::{
-        command::CreateVm,
-        digest::Blake3,
-        failover::FailoverPolicy,
-        node::{Arch, Capacity},
-        size::ByteSize,
-        vm::{ImageRef, VmSpec},
-    };
-
-    /// What the only other node does with a VM whose own has been silent for so long.
-    fn decision(silent: Duration, ceph: Option<CephStatus>) -> String {
-        let me = NodeId::from_random(1);
-        let image = ImageRef { template: "tiny".parse().unwrap(), version: Blake3::of(b"tiny") };
-        let spec = VmSpec::new(1, ByteSize::gib(1), ByteSize::gib(1), image);
-        let create = CreateVm {
-            id: VmId::from_random([1; 16]),
-            name: "db".parse().unwrap(),
-            node: NodeId::from_random(2),
-            spec: VmSpec { failover: FailoverPolicy::Automatic, ..spec },
-            desired: Desired::Running,
-            past: None,
-            beside_at_most: None,
-            forwards: Vec::new(),
-            expiry: None,
-            address: None,
-        };
-        let vm = create.record([10, 77, 1, 2].into(), Timestamp(0));
-        let plenty = ByteSize::gib(64);
-        let candidate = Candidate {
-            id: me,
-            name: "n1".parse().unwrap(),
-            alive: true,
-            has_libvirt: true,
-            lacks_kvm: false,
-            refusal: None,
-            cordoned: false,
-            running_only: false,
-            capacity: Capacity {
-                cpus: 8,
-                threads: 8,
-                memory: plenty,
-                disk: plenty,
-                arch: Arch::X86_64,
-                kvm: true,
-                bridges: Vec::new(),
-            },
-            platform: Default::default(),
-            reserved: Default::default(),
-            uncounted: Default::default(),
-            labels: Default::default(),
-            has_template: false,
-            group_count: 0,
-            misfit: None,
-        };
-        let now = Timestamp(silent.as_secs() * 1000);
-        let silences = &Silences {
-            awaited: BTreeSet::new(),
-            me,
-            observed: Arc::default(),
-            watched_since: Timestamp(0),
-            now,
-            lost_pools: BTreeSet::new(),
-            leases: BTreeMap::new(),
-        };
-        let request = Request::of(&vm.spec);
-        match decide(&vm, &Situation { silences, is_leader: false, request, candidates: vec![candidate], ceph }) {
-            Ok(Action::Nothing) => "nothing".to_owned(),
-            Ok(Action::AskCeph) => "ask".to_owned(),
-            Ok(Action::FailOverHere(_)) => "fail over".to_owned(),
-            Err(error) => error.to_string(),
-        }
-    }
-
-    #[test]
-    fn vm_fails_over_only_if_ceph_agrees() {
-        let idle = || CephStatus { epoch: 0, watchers: Vec::new(), is_whole: true };
-        assert_eq!(decision(CUT_OFF_AFTER, Some(idle())), "nothing");
-        for (ceph, expected) in [
-            (None, "ask"),
-            (Some(idle()), "fail over"),
-            (Some(CephStatus { is_whole: false, ..idle() }), "the node of db has not created all its disks"),
-            (
-                Some(CephStatus { watchers: vec!["192.0.2.2:0/1".to_owned()], ..idle() }),
-                "the guest of db still reaches",
-            ),
-            (Some(CephStatus { epoch: 1, ..idle() }), "Ceph knows of a failover"),
-        ] {
-            let decided = decision(LOST_AFTER, ceph);
-            assert!(decided.starts_with(expected), "{decided}");
-        }
-    }
-}
+mod tests;

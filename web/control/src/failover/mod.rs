@@ -16,7 +16,7 @@ use crate::{
         judge,
         planned::Planned,
     },
-    ports::{CephStatus, Judgement},
+    ports::{CephStatus, Diagnosis, Judgement},
     propose::{self, Author, Done, vm_of},
     view,
 };
@@ -72,13 +72,13 @@ pub async fn check(control: &Control, scope: &Scope, vm: &Vm, by: FailoverPolicy
     let me = control.node;
     let unasked = (!by.is_manual()).then(|| control.clock.now());
     propose::dry_run(&control.consensus, scope, move |view| view.try_ceph_failover(id, me, unasked)).await?;
-    control.storage.ceph_status(vm).await.map_err(failure_of(vm))
+    control.failovers.ceph_status(vm).await.map_err(failure_of(vm))
 }
 
 /// Fails if Ceph denies this node a right that a failover of the VM needs.
 pub async fn check_fence(control: &Control, spec: &VmSpec, rights: FenceRights) -> Result<(), ControlError> {
-    let Some((why, remedy)) = control.storage.missing_right(spec, rights).await else { return Ok(()) };
-    Err(ControlError::Conflict { code: ProblemCode::Invalid, detail: format!("on {}, {why}", control.name), remedy })
+    let Some(Diagnosis { seen, remedy }) = control.failovers.missing_right(spec, rights).await else { return Ok(()) };
+    Err(ControlError::Conflict { code: ProblemCode::Invalid, detail: format!("on {}, {seen}", control.name), remedy })
 }
 
 pub async fn record(
@@ -95,13 +95,21 @@ pub async fn record(
     )
 }
 
-/// What this node's libvirt says about the guest, and whether a VM with a replica must give up its platform for that.
-pub async fn judged(control: &Control, vm: &Vm) -> (Option<Judgement>, bool) {
+/// What this node's libvirt says about a guest.
+#[derive(Debug)]
+pub struct Judged {
+    /// None if there is nothing to ask.
+    pub judgement: Option<Judgement>,
+    /// Whether a VM with a replica must give up its platform to start here.
+    pub any_platform: bool,
+}
+
+pub async fn judged(control: &Control, vm: &Vm) -> Judged {
     let judgement = judge::ask(control, control.node, &vm.spec).await;
     if !matches!(judgement, Some(Judgement::Refused(_))) || vm.moves.replica.is_none() {
-        return (judgement, false);
+        return Judged { judgement, any_platform: false };
     }
     let judgement = judge::ask(control, control.node, &judge::at_worst(&vm.spec)).await;
-    let helps = !matches!(judgement, Some(Judgement::Refused(_)));
-    (judgement, helps)
+    let any_platform = !matches!(judgement, Some(Judgement::Refused(_)));
+    Judged { judgement, any_platform }
 }

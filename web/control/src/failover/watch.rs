@@ -3,12 +3,12 @@
 
 use super::{
     check, check_fence,
-    decide::{Action, LOST_AFTER, Silences, Situation, decide},
-    is_on_ceph, nodes_for, record, replica,
+    decide::{Action, Chosen, HostStatus, LOST_AFTER, Probed, ReplicaStatus, Silences, Situation, decide},
+    is_on_ceph, judged, nodes_for, record, replica,
 };
 use crate::{
     Control,
-    error::ControlError,
+    error::{ControlError, failure_of},
     placement::{judge, planned::Planned},
     propose::Author,
 };
@@ -20,8 +20,10 @@ use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::Role;
 use waifud_model::{
+    command::Command,
     failover::{FailoverPolicy, FenceRights, NODES_MIN},
     ids::NodeId,
+    migration::MigrationCommand,
     name::PoolName,
     placement,
     scope::Scope,
@@ -96,10 +98,10 @@ pub async fn maintain(control: Control) {
             now: control.clock.now(),
             awaited: control.power.shutdown().borrow().iter().flat_map(|last| last.nodes.clone()).collect(),
             lost_pools: lost_pools.look(&control),
-            leases: control.storage.given_leases().into_iter().map(|(vm, given)| (vm, given.is_over)).collect(),
+            leases: control.failovers.given_leases().into_iter().map(|(vm, given)| (vm, given.is_over)).collect(),
         };
         // A node may be off for months, and each look reads all its VMs.
-        let inputs = Some((control.consensus.applied().borrow().index, silences.verdicts()));
+        let inputs = Some((control.consensus.applied().borrow().index, silences.due_inputs()));
         if inputs == found_none {
             return Ok(Next::Interval);
         }
@@ -119,31 +121,50 @@ pub async fn maintain(control: Control) {
     work.await;
 }
 
-/// Does what [`decide`] says.
+/// Does what [`decide`] says, until that ends in a command, a refusal or nothing.
 async fn try_to_fail_over(control: &Control, vm: &Vm, silences: &Silences) -> Result<(), ControlError> {
-    if vm.moves.replica.is_some() {
-        replica::take_over(control, vm).await?;
-        tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM with its replica");
-        return Ok(());
+    let is_on_ceph = vm.moves.replica.is_none() && is_on_ceph(control, vm).await?;
+    let situation = Situation { silences, name: &control.name, now: control.clock.now(), is_on_ceph };
+    let mut probed = Probed::default();
+    loop {
+        let action = decide(vm, &situation, &probed)?;
+        match action {
+            Action::Nothing => return Ok(()),
+            Action::ChooseNode => {
+                let (request, mut candidates) = nodes_for(control, vm, None, &Planned::default()).await?;
+                let node = judge::place(control, &vm.spec, &request, &mut candidates).await.map(|chosen| chosen.node);
+                let is_leader = control.consensus.status().borrow().role == Role::Leader;
+                probed.chosen = Some(Chosen { node, is_leader });
+            }
+            Action::AskCeph => {
+                probed.ceph = Some(check(control, &Scope::default(), vm, FailoverPolicy::Automatic).await?);
+            }
+            Action::FailOverOnCeph(ceph) => {
+                // Without that right, this node would own a VM that it can never start.
+                check_fence(control, &vm.spec, FenceRights::Block).await?;
+                record(control, &Author::node(control), vm, &ceph, FailoverPolicy::Automatic).await?;
+                tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
+                return Ok(());
+            }
+            Action::ReadReplica { seize } => {
+                let point = control.failovers.replica_point(vm, seize).await.map_err(failure_of(vm))?;
+                // After the point, because the lease can change until it is seized.
+                let lease = control.failovers.given_leases().remove(&vm.id);
+                probed.replica = Some(ReplicaStatus { point, lease, is_seized: seize });
+            }
+            Action::ReadHost => {
+                let is_libvirt_down = control.observer.is_libvirt_down(control.node);
+                probed.host = Some(HostStatus { is_libvirt_down, pools: control.observer.pools(control.node) });
+            }
+            Action::AskLibvirt => probed.libvirt = Some(judged(control, vm).await),
+            Action::FailOverToReplica(command) => {
+                let command = Command::Migration(MigrationCommand::Lease(command));
+                Author::node(control).propose(&control.consensus, command).await?;
+                tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM with its replica");
+                return Ok(());
+            }
+        }
     }
-    if !is_on_ceph(control, vm).await? {
-        return Ok(());
-    }
-    let (request, mut candidates) = nodes_for(control, vm, None, &Planned::default()).await?;
-    // This notes the nodes that cannot start it, so `decide` comes to the same result.
-    drop(judge::place(control, &vm.spec, &request, &mut candidates).await);
-    let is_leader = control.consensus.status().borrow().role == Role::Leader;
-    let mut situation = Situation { silences, is_leader, request, candidates, ceph: None };
-    if let Action::AskCeph = decide(vm, &situation)? {
-        situation.ceph = Some(check(control, &Scope::default(), vm, FailoverPolicy::Automatic).await?);
-    }
-    if let Action::FailOverHere(ceph) = decide(vm, &situation)? {
-        // Without that right, this node would own a VM that it can never start.
-        check_fence(control, &vm.spec, FenceRights::Block).await?;
-        record(control, &Author::node(control), vm, ceph, FailoverPolicy::Automatic).await?;
-        tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
-    }
-    Ok(())
 }
 
 fn note_stuck(control: &Control, vm: &Vm, error: &ControlError) {
@@ -172,7 +193,7 @@ pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Findin
         });
         found.push(Finding::warning(Check::Other, seen, "it stays on that node, and is tried again", remedy));
     }
-    for (id, _) in control.storage.given_leases().into_iter().filter(|(_, given)| !given.is_over) {
+    for (id, _) in control.failovers.given_leases().into_iter().filter(|(_, given)| !given.is_over) {
         let vm = control.consensus.read(move |view| view.vm(id)).await?;
         let Some(Vm { name, .. }) = vm.filter(|vm| observed.alive(vm.node).is_none()) else { continue };
         let seen = format!("the node of {name} is silent, and may still return");

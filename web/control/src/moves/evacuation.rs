@@ -174,8 +174,8 @@ impl Driver {
                 return Ok(true);
             }
             Ok((plan, None)) => {
-                let (why, remedy) = summary(&plan);
-                format!("{why} ({remedy})")
+                let all = summary(&plan);
+                format!("{} ({})", all.why, all.remedy)
             }
             Err(error) => error.to_string(),
         };

@@ -21,6 +21,7 @@ use waifud_model::{
     command::Command,
     ids::TaskId,
     migration::{Migration, MigrationCommand, MigrationPhase, Mode},
+    name::NodeName,
     placement::{self, Candidate, NO_LIBVIRT, NodeRejection, Request},
     size::ByteSize,
     vm::{Desired, Vm},
@@ -36,13 +37,13 @@ const OVERHEAD_S: u64 = 3;
 type Proposal = (MigrationPlan, Option<Migration>);
 
 /// The obstacles of a plan and their remedies, each as one text.
-pub fn summary(plan: &MigrationPlan) -> (String, String) {
+pub fn summary(plan: &MigrationPlan) -> Obstacle {
     let joined = |part: fn(&Obstacle) -> &str| {
         let mut all: Vec<&str> = Vec::new();
         plan.obstacles.iter().map(part).for_each(|text| all.extend((!all.contains(&text)).then_some(text)));
         all.join("; ")
     };
-    (joined(|obstacle| &obstacle.why), joined(|obstacle| &obstacle.remedy))
+    Obstacle { why: joined(|obstacle| &obstacle.why), remedy: joined(|obstacle| &obstacle.remedy) }
 }
 
 /// The plan holds only for the generation that it was made for.
@@ -75,7 +76,7 @@ pub async fn plan(
     if let Some(next) = vm.moves.next_replica.as_ref().filter(|_| query.to.is_none()) {
         candidates.retain(|candidate| candidate.id != next.node);
     }
-    let mut obstacles = Vec::new();
+    let mut obstacles: Vec<Obstacle> = Vec::new();
     let mut chosen = None;
     let mut failed =
         MigrationPlan { to: None, ..described(control, vm, &migration, String::new(), &Survey::default()) };
@@ -83,18 +84,20 @@ pub async fn plan(
         let name = &candidate.name;
         let id = vm.id;
         let rejections = placement::obstacles(&request, &candidate);
-        let mut found: Vec<_> =
-            rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
+        let mut found: Vec<_> = rejections.iter().map(|why| rejected(vm, name, why)).collect();
         migration.to = candidate.id;
         migration.to_name = name.clone();
         let lacks_libvirt = candidate.alive && !candidate.has_libvirt;
-        found.extend(lacks_libvirt.then(|| (format!("{name} {NO_LIBVIRT}"), format!("start libvirt on {name}"))));
+        found.extend(
+            lacks_libvirt
+                .then(|| Obstacle { why: format!("{name} {NO_LIBVIRT}"), remedy: format!("start libvirt on {name}") }),
+        );
         let can_answer = candidate.alive && !lacks_libvirt && !candidate.capacity.is_witness();
         if can_answer && candidate.misfit.is_none() && (found.is_empty() || query.to.is_some()) {
             let earlier = planned.written(candidate.id);
             migration.mode = if query.restart { Mode::Restart } else { Mode::Live };
             let mut survey =
-                control.storage.survey(vm, &migration, query.dry_run, &earlier).await.map_err(failure_of(vm))?;
+                control.moves.survey(vm, &migration, query.dry_run, &earlier).await.map_err(failure_of(vm))?;
             if !author.scope.is_whole() && !survey.erases.is_empty() {
                 survey.erases = vec!["old copies of VMs".to_owned()];
             }
@@ -116,8 +119,7 @@ pub async fn plan(
                 Some(Judgement::Unanswered(why)) => plan.notes.push(judge::unanswered(name, &why)),
                 Some(Judgement::Refused(why)) => {
                     live.clear();
-                    let why = NodeRejection::CannotStart(why);
-                    found.push((format!("{name} {why}"), for_migration(vm, name, &why)));
+                    found.push(rejected(vm, name, &NodeRejection::CannotStart(why)));
                 }
                 _ => {}
             }
@@ -137,13 +139,8 @@ pub async fn plan(
             }
             failed = MigrationPlan { to: None, reason: String::new(), ..plan };
         }
-        obstacles.extend(
-            found
-                .into_iter()
-                .map(|(why, remedy)| Obstacle { why, remedy })
-                .filter(|new| !obstacles.contains(new))
-                .collect::<Vec<_>>(),
-        );
+        found.retain(|new| !obstacles.contains(new));
+        obstacles.extend(found);
     }
     if let Some((plan, migration, needed)) = chosen {
         planned.migrate(vm, migration.to, &spec);
@@ -207,7 +204,11 @@ fn next_candidate(vm: &Vm, request: &Request, candidates: &mut Vec<Candidate>) -
     Some((candidates.remove(at), reason.unwrap_or_default()))
 }
 
-fn live_obstacles(control: &Control, vm: &Vm, survey: &Survey) -> Vec<(String, String)> {
+fn rejected(vm: &Vm, node: &NodeName, why: &NodeRejection) -> Obstacle {
+    Obstacle { why: format!("{node} {why}"), remedy: for_migration(vm, node, why) }
+}
+
+fn live_obstacles(control: &Control, vm: &Vm, survey: &Survey) -> Vec<Obstacle> {
     let pending: Vec<_> = control
         .reconciler
         .details(vm.id)
@@ -215,14 +216,9 @@ fn live_obstacles(control: &Control, vm: &Vm, survey: &Survey) -> Vec<(String, S
         .flat_map(|details| details.changes)
         .map(|change| change.field)
         .collect();
-    let pending = (!pending.is_empty()).then(|| {
-        (
-            format!("changes are pending until its next start: {}", pending.join(", ")),
-            format!("waifuctl reboot {}", vm.name),
-        )
-    });
+    let pending = (!pending.is_empty()).then(|| Obstacle { why: format!("changes are pending until its next start: {}", pending.join(", ")), remedy: format!("waifuctl reboot {}", vm.name) });
     let all = survey.live_obstacles.iter().cloned().chain(pending);
-    all.map(|(why, remedy)| (why, format!("{remedy}, or move it with --restart"))).collect()
+    all.map(|Obstacle { why, remedy }| Obstacle { why, remedy: format!("{remedy}, or move it with --restart") }).collect()
 }
 
 pub fn described(control: &Control, vm: &Vm, migration: &Migration, reason: String, survey: &Survey) -> MigrationPlan {

@@ -56,6 +56,6 @@ async fn send_back(control: &Control, vm: &Vm, way: &WayBack) -> Result<Option<S
     let author = Author::node(control);
     match plan(control, &author, vm, &query, &mut Default::default()).await? {
         (_, Some(migration)) => begin(control, &author, vm, migration).await.map(|_| None),
-        (plan, None) => Ok(Some(summary(&plan).0)),
+        (plan, None) => Ok(Some(summary(&plan).why)),
     }
 }

@@ -18,7 +18,7 @@ pub async fn ask(control: &Control, node: NodeId, spec: &VmSpec) -> Option<Judge
     if takes_any {
         return None;
     }
-    Some(control.storage.judge(node, spec).await)
+    Some(control.moves.judge(node, spec).await)
 }
 
 /// What is left of a guest when a failover to its replica has given up all that it can.

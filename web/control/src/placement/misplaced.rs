@@ -174,7 +174,7 @@ fn replica_finding(control: &Control, vm: &Vm) -> Option<Finding> {
     let name = &vm.name;
     let replica = view::replica(vm, &control.observed())?;
     let now = control.clock.now();
-    let problem = control.storage.replica_problem(vm.id);
+    let problem = control.failovers.replica_problem(vm.id);
     let (seen, effect) = match replica.at.zip(replica.stale_at) {
         None => ("has no complete copy that is known here".to_owned(), "a failover may be impossible"),
         Some((at, stale_at)) if stale_at.0 < now || problem.is_some() => {

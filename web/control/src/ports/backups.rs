@@ -1,4 +1,4 @@
-//! The port to this node's part in backups.
+//! The ports to this node's part in backups.
 
 use super::Upload;
 use async_trait::async_trait;
@@ -17,34 +17,10 @@ use waifud_tasks::Task;
 /// Calls with an actor or a task may take hours, and must not be dropped half-way.
 #[async_trait]
 pub trait Backups: Send + Sync + fmt::Debug {
-    /// Opens a repository. Returns its id and whether it is new.
-    async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError>;
-
-    /// Whether this node can reach a target; none if that is not known within a moment.
-    async fn reach(&self, target: &Target) -> Option<Result<(), String>>;
-
     /// Whether this cluster is a recovery drill, which changes nothing in its targets.
     fn is_drill(&self) -> bool {
         false
     }
-
-    /// The free space and the size of a target, if it is a directory that answers within a moment.
-    async fn room(&self, _target: &Target) -> Option<(ByteSize, ByteSize)> {
-        None
-    }
-
-    /// Makes the list of backups match a target.
-    async fn sync(&self, target: &Target) -> Result<(), BackupsError>;
-
-    /// Notes in a target that a backup is kept; without one, all that the list has as kept.
-    async fn mark_kept(&self, target: &Target, only: Option<Sha256>) -> Result<(), BackupsError>;
-
-    /// Removes a deleted backup from its target.
-    async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError>;
-
-    /// Does all of that for all backups of a target, and frees their space. Returns how much, and whether more could be freed
-    /// if the target had room.
-    async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError>;
 
     /// Backs up a VM of this node, or the cluster's state. Also returns whether the cluster has recorded the backup.
     async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError>;
@@ -69,6 +45,34 @@ pub trait Backups: Send + Sync + fmt::Debug {
     fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError>;
 
     async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError>;
+}
+
+/// The repositories of backups. Pruning may take hours, and must not be dropped half-way.
+#[async_trait]
+pub trait BackupTargets: Send + Sync + fmt::Debug {
+    /// Opens a repository. Returns its id and whether it is new.
+    async fn open(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError>;
+
+    /// Whether this node can reach a target; none if that is not known within a moment.
+    async fn reach(&self, target: &Target) -> Option<Result<(), String>>;
+
+    /// The free space and the size of a target, if it is a directory that answers within a moment.
+    async fn room(&self, _target: &Target) -> Option<(ByteSize, ByteSize)> {
+        None
+    }
+
+    /// Makes the list of backups match a target.
+    async fn sync(&self, target: &Target) -> Result<(), BackupsError>;
+
+    /// Notes in a target that a backup is kept; without one, all that the list has as kept.
+    async fn mark_kept(&self, target: &Target, only: Option<Sha256>) -> Result<(), BackupsError>;
+
+    /// Removes a deleted backup from its target.
+    async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError>;
+
+    /// Does all of that for all backups of a target, and frees their space. Returns how much, and whether more could be freed
+    /// if the target had room.
+    async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError>;
 }
 
 /// Which repository a location must have.

@@ -15,8 +15,8 @@ pub trait Domains: Send + Sync + fmt::Debug {
     /// All of them, or only the one with this UUID. `node` is this node's record.
     async fn list(&self, node: &Node, only: Option<&str>) -> Result<Vec<OwnDomain>, StorageError>;
 
-    /// Checks that a VM of this node can be released. Returns the name of its domain, and what will be different.
-    async fn plan_release(&self, vm: &Vm) -> Result<(String, Vec<String>), StorageError>;
+    /// Checks that a VM of this node can be released.
+    async fn plan_release(&self, vm: &Vm) -> Result<ReleasePlan, StorageError>;
 }
 
 #[derive(Debug, Clone)]
@@ -25,4 +25,12 @@ pub struct OwnDomain {
     pub shown: Domain,
     /// The VM that it would become, unless there are obstacles.
     pub spec: VmSpec,
+}
+
+#[derive(Debug, Clone)]
+pub struct ReleasePlan {
+    /// The name of the plain domain.
+    pub domain: String,
+    /// What will be different, for users.
+    pub changes: Vec<String>,
 }

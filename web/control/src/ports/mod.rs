@@ -8,36 +8,43 @@ pub mod agents;
 mod backups;
 pub mod ca_generator;
 pub mod consoles;
+mod disk_copier;
+mod disk_status;
 mod domains;
 mod downloads;
+mod failovers;
 pub mod finder;
 pub mod hardware;
 mod host_readings;
 mod host_switch;
 mod images;
+mod moves;
 mod notifier;
 mod observer;
+mod snapshots;
 mod storage;
 
 pub use agents::{AgentError, GuestAgents, NewFile};
 use async_trait::async_trait;
-pub use backups::{Backups, BackupsError, WantedRepository};
+pub use backups::{BackupTargets, Backups, BackupsError, WantedRepository};
 pub use ca_generator::{CaGenerator, GenerateCaError};
 pub use consoles::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
-pub use domains::{Domains, OwnDomain};
+pub use disk_copier::{DiskBlock, DiskBlocks, DiskCopier, Exported};
+pub use disk_status::DiskStatus;
+pub use domains::{Domains, OwnDomain, ReleasePlan};
 pub use downloads::Downloads;
+pub use failovers::{CephStatus, Failovers, GivenLease};
 pub use finder::{FindError, Finder};
 pub use hardware::HostHardware;
 pub use host_readings::{DiskSpace, GuestCounters, HostReadings};
 pub use host_switch::{HostSwitch, Switch};
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
+pub use moves::{Judgement, Moves, Survey};
 pub use notifier::{Notice, Notifier};
 pub use observer::{KnownLevel, NodeSeen, Observed, Observer, Outlook};
+pub use snapshots::{OwnSnapshot, Requested, Snapshots};
 use std::{fmt, net::SocketAddr};
-pub use storage::{
-    CephStatus, DiskBlock, DiskBlocks, Exported, GivenLease, Judgement, OwnSnapshot, PoolReadings, Requested, Storage,
-    StorageError, Survey,
-};
+pub use storage::{Diagnosis, PoolReadings, StorageError};
 use waifud_api::{
     disk::HostDisk,
     doctor::Finding,
@@ -152,15 +159,22 @@ pub trait Doctor: Send + Sync + fmt::Debug {
     /// seconds, even if something hangs.
     async fn examine(&self) -> Vec<Finding>;
 
-    /// The acknowledged warnings: the name of each one's check, and what it has seen.
-    async fn acknowledged(&self) -> std::io::Result<Vec<(String, String)>> {
+    /// The acknowledged warnings.
+    async fn acknowledged(&self) -> std::io::Result<Vec<AcknowledgedWarning>> {
         Ok(Vec::new())
     }
 
     /// Replaces them.
-    async fn acknowledge(&self, _warnings: Vec<(String, String)>) -> std::io::Result<()> {
+    async fn acknowledge(&self, _warnings: Vec<AcknowledgedWarning>) -> std::io::Result<()> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AcknowledgedWarning {
+    /// The name of its check.
+    pub check: String,
+    pub seen: String,
 }
 
 /// A part of the daemon that can examine itself.

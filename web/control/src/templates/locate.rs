@@ -1,7 +1,7 @@
 //! Asks a web server which file it publishes at a location now, and with which checksum.
 
 use super::catalog::{
-    location::{file_name, newest, split, sums_url},
+    location::{UrlParts, file_name, newest, split, sums_url},
     public_url::public_url,
 };
 use crate::{Control, ports::ImportError};
@@ -65,7 +65,7 @@ pub async fn check(control: &Control, location: &Location) -> Result<CatalogChec
 
 /// Replaces a pattern with the newest file that matches it.
 async fn resolve(control: &Control, url: &str) -> Result<String, ImportError> {
-    let (directory, pattern) = split(url);
+    let UrlParts { directory, file: pattern } = split(url);
     if !pattern.contains('*') {
         return Ok(url.to_owned());
     }
@@ -74,7 +74,7 @@ async fn resolve(control: &Control, url: &str) -> Result<String, ImportError> {
     let name = newest(&listing, pattern)
         .ok_or_else(|| ImportError::Download(format!("{} lists no file like {pattern}", public_url(directory))))?;
     // A directory such as `latest` may redirect to that of a release.
-    let directory = if head.url == public_url(directory) { directory } else { split(&head.url).0 };
+    let directory = if head.url == public_url(directory) { directory } else { split(&head.url).directory };
     Ok(format!("{directory}{name}"))
 }
 

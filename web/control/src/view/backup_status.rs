@@ -18,7 +18,7 @@ use waifud_model::{
     node::Node,
     observed::VmState,
     scope::Scope,
-    storage::{Lead, PoolHealth, Rule, Schedules},
+    storage::{Lead, PoolHealth, ScheduleRule, Schedules},
     time::Timestamp,
     vm::{Phase, Vm},
 };
@@ -50,7 +50,7 @@ impl Context {
             let newest = backup::newest(there());
             there().next().is_some() && newest.is_none_or(|newest| rule.is_overdue(newest.at, self.now, zones()))
         });
-        let rule = rules.into_values().reduce(Rule::with);
+        let rule = rules.into_values().reduce(ScheduleRule::with);
         let newest = backup::newest(backups).map(|newest| shown(newest.clone(), vm));
         let doubtful = backups.iter().filter(|backup| backup.foreign || !backup.is_usable());
         let doubtful: Vec<_> = doubtful.map(|backup| shown(backup.clone(), vm)).collect();
@@ -187,7 +187,7 @@ pub async fn own(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
 /// The targets that this node cannot use, and why. A witness does not try them.
 pub async fn unreached(control: &Control) -> Result<BTreeMap<TargetName, String>, ControlError> {
     let targets = control.consensus.read(|view| view.backup_targets()).await?;
-    let reached = futures::future::join_all(targets.iter().map(|target| control.backups.reach(target))).await;
+    let reached = futures::future::join_all(targets.iter().map(|target| control.backup_targets.reach(target))).await;
     Ok(targets.into_iter().zip(reached).filter_map(|(target, reached)| Some((target.name, reached?.err()?))).collect())
 }
 

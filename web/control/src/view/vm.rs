@@ -150,7 +150,7 @@ fn protection(vm: &Vm, observed: &Observed) -> Option<Protection> {
         since: since.map(Into::into),
         why: lacking,
         max_loss: replica.as_ref().map(|replica| vm.max_loss(replica).as_secs()),
-        silenced: is_silenced.then(|| silenced(vm)).map(|(seen, remedy)| format!("{seen}; {remedy}")),
+        silenced: is_silenced.then(|| silenced(vm)).map(|found| format!("{}; {}", found.seen, found.remedy)),
     })
 }
 

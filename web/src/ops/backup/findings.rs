@@ -53,9 +53,10 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
             ));
         }
     }
-    for (target, reached) in targets.iter().zip(join_all(targets.iter().map(|target| app.backups.reach(target))).await)
+    for (target, reached) in
+        targets.iter().zip(join_all(targets.iter().map(|target| app.backup_targets.reach(target))).await)
     {
-        let room = if reached == Some(Ok(())) { app.backups.room(target).await } else { None };
+        let room = if reached == Some(Ok(())) { app.backup_targets.room(target).await } else { None };
         let name = &target.name;
         found.push(match reached {
             Some(Ok(())) => Finding::well(Check::Other, format!("the target {name} answers")),

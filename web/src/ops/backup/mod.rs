@@ -103,7 +103,7 @@ pub(crate) async fn delete(app: &App, author: &Author, backup: Backup) -> Result
     }
     let target = target(app, Some(backup.target)).await?;
     let done = commit(app, author, BackupCommand::Delete(backup.id)).await?;
-    let failed = app.backups.forget(&target, backup.id).await.err();
+    let failed = app.backup_targets.forget(&target, backup.id).await.err();
     Ok((
         done,
         failed.map(|error| format!("{} still has the backup, and its daily prune tries again: {error}", target.name)),
@@ -117,7 +117,7 @@ pub(crate) async fn keep(app: &App, author: &Author, backup: &Backup) -> Result<
     let done = commit(app, author, BackupCommand::Keep(backup.id)).await?;
     // The record comes first, because it holds off this cluster's schedules while the target is away.
     let target = target(app, Some(backup.target.clone())).await?;
-    if let Err(error) = app.backups.mark_kept(&target, Some(backup.id)).await {
+    if let Err(error) = app.backup_targets.mark_kept(&target, Some(backup.id)).await {
         let (id, name) = (short_id(backup.id), target.name);
         return Err(BackupsError::Failed(format!(
             "backup {id} no longer expires in this cluster, but could not be marked in {name}: {error}. When {name} can be \

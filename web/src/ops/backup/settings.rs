@@ -68,7 +68,7 @@ pub(crate) async fn set_target(
         None if must_exist || !fits_a_sheet => WantedRepository::Existing,
         None => WantedRepository::Any,
     };
-    let (repository, is_new) = match app.backups.open_target(access.clone(), wanted).await {
+    let (repository, is_new) = match app.backup_targets.open(access.clone(), wanted).await {
         Err(BackupsError::Missing(_)) if !must_exist && !fits_a_sheet => {
             let why = format!("that of a new repository is one line of at most {PASSWORD_MAX} bytes");
             return Err(ControlError::Field { field: "password", why }.into());
@@ -82,7 +82,8 @@ pub(crate) async fn set_target(
     let command =
         BackupCommand::SetTarget { name: name.clone(), access: Box::new(access), repository, rate, read_only };
     let done = commit(app, author, command).await?;
-    let unlisted = if is_new { None } else { app.backups.sync(&target(app, Some(name.clone())).await?).await.err() };
+    let unlisted =
+        if is_new { None } else { app.backup_targets.sync(&target(app, Some(name.clone())).await?).await.err() };
     let warning = unlisted
         .map(|error| format!("its backups are not listed yet; try waifuctl backup target prune {name}: {error}"));
     let is_scheduled = app.consensus.read(|view| view.backup_schedules()).await?.iter().any(|one| one.target == name);
@@ -117,8 +118,8 @@ pub(crate) async fn remove_target(
     let mut warning = None;
     // The list goes with the target, and may be the only record that a backup is kept.
     if !target.read_only
-        && app.backups.reach(&target).await == Some(Ok(()))
-        && let Err(error) = app.backups.mark_kept(&target, None).await
+        && app.backup_targets.reach(&target).await == Some(Ok(()))
+        && let Err(error) = app.backup_targets.mark_kept(&target, None).await
     {
         warning = Some(format!("if you add it again, repeat waifuctl backup keep; not all marks are in it: {error}"));
     }

@@ -11,7 +11,7 @@ impl DirPool {
     pub(super) fn contents_of(&self, vm: VmId) -> Result<Contents> {
         let tree = self.files(vm).tree()?;
         let mut found =
-            Contents { unsettled: tree.merges().any(|(top, _)| tree.files[top].unsettled), ..Contents::default() };
+            Contents { unsettled: tree.merges().any(|merge| tree.files[merge.top].unsettled), ..Contents::default() };
         for (disk, file) in &tree.disks {
             let path = self.dir.join(file);
             // A link in this directory is not ours.

@@ -1,6 +1,12 @@
 //! Creates, links and merges the qcow2 files of a VM.
 
-use super::{DirPool, stamps::Stamp, tables::Tables, tree::Layer, vm_files::VmFiles};
+use super::{
+    DirPool,
+    stamps::Stamp,
+    tables::Tables,
+    tree::{Layer, MergeNames},
+    vm_files::VmFiles,
+};
 use crate::volumes::{
     Merge, Snapshot, VolumeError, Which,
     base::{Base, header},
@@ -135,7 +141,7 @@ impl DirPool {
                 avoided.extend(others.filter(|path| !path.exists()));
                 Ok(tree.begin_merge(|name| avoided.contains(&files.path(name))))
             })?;
-            Ok(next.map(|(top, base)| (files.path(&top), files.path(&base))))
+            Ok(next.map(|MergeNames { top, base }| (files.path(&top), files.path(&base))))
         })
         .await
     }
@@ -145,8 +151,9 @@ impl DirPool {
         let files = self.files(vm);
         let tree = on_thread(&files, VmFiles::tree).await?;
         let is_open = |name: &str| open.contains(&files.path(name));
-        for (top, base) in
-            tree.merges().filter(|(top, base)| tree.files[*top].unsettled && is_open(base) && !is_open(top))
+        for MergeNames { top, base } in tree
+            .merges()
+            .filter(|MergeNames { top, base }| tree.files[*top].unsettled && is_open(base) && !is_open(top))
         {
             // QEMU has changed the child that it has open, and does not know the others.
             for child in tree.children(top).into_iter().filter(|child| !is_open(child)) {

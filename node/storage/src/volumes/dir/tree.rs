@@ -33,6 +33,12 @@ pub(super) struct Layer {
     pub(super) unsettled: bool,
 }
 
+/// The two files of a merge: `top` is merged into its parent `base`.
+pub(super) struct MergeNames<S> {
+    pub(super) top: S,
+    pub(super) base: S,
+}
+
 impl Tree {
     /// Adds a disk that consists of its first file.
     pub(super) fn add_plain(&mut self, disk: &str) {
@@ -111,18 +117,19 @@ impl Tree {
     }
 
     /// The files that can be merged into their parents, with those parents.
-    pub(super) fn merges(&self) -> impl Iterator<Item = (&str, &str)> {
-        let pairs = self.files.keys().filter_map(|top| Some((top.as_str(), self.parent(top)?)));
-        pairs.filter(|(_, base)| !self.is_named(base) && self.children(base).len() == 1)
+    pub(super) fn merges(&self) -> impl Iterator<Item = MergeNames<&str>> {
+        let pairs = self.files.keys().filter_map(|top| Some(MergeNames { top: top.as_str(), base: self.parent(top)? }));
+        pairs.filter(|MergeNames { base, .. }| !self.is_named(base) && self.children(base).len() == 1)
     }
 
     /// Marks the next merge, and returns it. One that has begun comes first, because other files may already refer to its base.
     /// For the same reason, no merge may use the top or the base of one that has failed: those files are `avoided`.
-    pub(super) fn begin_merge(&mut self, avoided: impl Fn(&str) -> bool) -> Option<(String, String)> {
-        let possible = self.merges().filter(|(top, base)| !avoided(top) && !avoided(base));
-        let (top, base) = possible.min_by_key(|(top, _)| (!self.files[*top].unsettled, self.chain(top).count()))?;
-        let merge = (top.to_owned(), base.to_owned());
-        self.files.get_mut(&merge.0)?.unsettled = true;
+    pub(super) fn begin_merge(&mut self, avoided: impl Fn(&str) -> bool) -> Option<MergeNames<String>> {
+        let possible = self.merges().filter(|MergeNames { top, base }| !avoided(top) && !avoided(base));
+        let MergeNames { top, base } =
+            possible.min_by_key(|MergeNames { top, .. }| (!self.files[*top].unsettled, self.chain(top).count()))?;
+        let merge = MergeNames { top: top.to_owned(), base: base.to_owned() };
+        self.files.get_mut(&merge.top)?.unsettled = true;
         Some(merge)
     }
 

@@ -2,7 +2,7 @@
 
 use super::{Pools, snapshots::variables_of};
 use crate::volumes::{
-    CephAccess, Danger, ImageOwnership, VolumeError, Which,
+    CephAccess, Danger, ImageOwnership, MissingRight, VolumeError, Which,
     pool::{Area, Pool as _},
     rbd::RbdPool,
     work::{Result, on_thread},
@@ -218,7 +218,7 @@ impl Pools {
         &self,
         is_meant: impl Fn(&PoolName) -> bool,
         rights: FenceRights,
-    ) -> Option<(String, String)> {
+    ) -> Option<MissingRight> {
         let attempt = async |(name, pool): (&PoolName, &RbdPool)| {
             self.status(name).await.ok()?;
             timeout(TRIED_WITHIN, pool.missing_right(rights)).await.ok()?

@@ -10,6 +10,13 @@ use waifud_model::{failover::FenceRights, size::ByteSize};
 /// An address for documentation (RFC 5737), with a nonce, so that it stands for no whole host.
 const NO_CLIENT: &str = "198.51.100.255:0/1";
 
+/// What Ceph denies this node, and the remedy, as text for users.
+#[derive(Debug, Clone)]
+pub struct MissingRight {
+    pub seen: String,
+    pub remedy: String,
+}
+
 fn says(error: &VolumeError, words: &str) -> bool {
     matches!(error, VolumeError::Ceph { message, .. } if message.contains(words))
 }
@@ -49,8 +56,8 @@ impl RbdPool {
         )
     }
 
-    /// What Ceph denies, and the remedy. Other errors say nothing about the key, and the pool's health shows them.
-    pub(in crate::volumes) async fn missing_right(&self, rights: FenceRights) -> Option<(String, String)> {
+    /// Errors other than a denial say nothing about the key, and the pool's health shows them.
+    pub(in crate::volumes) async fn missing_right(&self, rights: FenceRights) -> Option<MissingRight> {
         let attempt = async {
             // Each entry makes all of Ceph's daemons read a new map. Removing one that is absent changes nothing.
             if rights == FenceRights::Block || !self.memory.lock().has_blocked {
@@ -64,13 +71,15 @@ impl RbdPool {
         };
         let Self { pool, access, .. } = self;
         let user = &access.user;
-        attempt.await.is_err_and(|error| says(&error, "EACCES")).then(|| (
-            format!("the key client.{user} may not change Ceph's blocklist, with which a failover shuts the old guest out"),
-            format!(
+        attempt.await.is_err_and(|error| says(&error, "EACCES")).then(|| MissingRight {
+            seen: format!(
+                "the key client.{user} may not change Ceph's blocklist, with which a failover shuts the old guest out"
+            ),
+            remedy: format!(
                 "as Ceph's administrator (ceph.md): ceph auth caps client.{user} \
                  mon 'profile rbd, allow command \"osd blocklist\" with blocklistop=rm' osd 'profile rbd pool={pool}'"
             ),
-        ))
+        })
     }
 }
 

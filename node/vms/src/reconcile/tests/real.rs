@@ -14,9 +14,7 @@ use super::{
     cluster::Ports,
     interceptor::{self, Interceptor, Place},
 };
-use crate::reconcile::{
-    Backoff, DomainDefaults, Reconciler, Services, Settings, VmStatus, fake_jobs::FakeJobs, samples,
-};
+use crate::reconcile::{DomainDefaults, Reconciler, Services, Settings, VmStatus, fake_jobs::FakeJobs, samples};
 use environment::{Environment, OneImage};
 use std::{
     collections::BTreeMap,
@@ -210,7 +208,7 @@ impl<'a> Run<'a> {
         };
         // The defaults, with shorter waiting times.
         let settings = Settings {
-            retry: Backoff::new(Duration::from_millis(200), Duration::from_secs(1)),
+            retry: (Duration::from_millis(200), Duration::from_secs(1)),
             step_within: STEP_WITHIN,
             ..Settings::new(self.ports.epoch.elapsed().as_nanos().try_into().unwrap())
         };

@@ -35,18 +35,26 @@ pub(crate) fn has_secrets(location: &Location) -> bool {
 
 /// The name of the file at `url`, as files of checksums write it.
 pub fn file_name(url: &str) -> String {
-    percent_decode_str(split(&public_url(url.trim())).1).decode_utf8_lossy().into_owned()
+    percent_decode_str(split(&public_url(url.trim())).file).decode_utf8_lossy().into_owned()
 }
 
-/// A URL's directory with its last slash, and its file name. The query is left out.
-pub fn split(url: &str) -> (&str, &str) {
+#[derive(Debug)]
+pub struct UrlParts<'a> {
+    /// With its last slash.
+    pub directory: &'a str,
+    pub file: &'a str,
+}
+
+/// The query is left out.
+pub fn split(url: &str) -> UrlParts<'_> {
     let url = url.split(['?', '#']).next().unwrap_or_default();
-    url.split_at(url.rfind('/').map_or(0, |slash| slash + 1))
+    let (directory, file) = url.split_at(url.rfind('/').map_or(0, |slash| slash + 1));
+    UrlParts { directory, file }
 }
 
 /// The URL of the file of checksums for the image at `url`.
 pub(crate) fn sums_url(url: &str, sums: &str) -> String {
-    let (directory, file) = split(url);
+    let UrlParts { directory, file } = split(url);
     let sums = sums.replace("{file}", file);
     if sums.contains("://") { sums } else { format!("{directory}{sums}") }
 }
