@@ -32,21 +32,20 @@ pub(crate) async fn rows(context: &Context, vms: &[Vm]) -> Vec<DoctorRow> {
         let seen = format!("{} {what}", vm.name);
         let finding = if vm.status.unseen {
             let remedy = format!("waifuctl console {}", vm.name);
-            Finding::warning(Check::Other, seen, "its services cannot be reached", remedy)
+            Finding::warning(Check::Vms, seen, "its services cannot be reached", remedy)
         } else {
-            Finding::wrong(Check::Other, seen, "it is not in the desired state", format!("waifuctl show {}", vm.name))
+            Finding::wrong(Check::Vms, seen, "it is not in the desired state", format!("waifuctl show {}", vm.name))
         };
-        DoctorRow::of(vm.node.as_str(), finding.about(TOPIC))
+        DoctorRow::of(vm.node.as_str(), finding)
     };
     let mut rows: Vec<_> = found.into_iter().map(row).collect();
     rows.extend(too_many(more).map(|seen| {
-        let finding = Finding::wrong(Check::Other, seen, "usually for the same reason", "waifuctl list");
-        DoctorRow::of("cluster", finding.about(TOPIC))
+        let finding = Finding::wrong(Check::Vms, seen, "usually for the same reason", "waifuctl list");
+        DoctorRow::of("cluster", finding)
     }));
     rows
 }
 
-const TOPIC: &str = "VMs";
 const SHUTS_DOWN_WITHIN: Duration = Duration::from_mins(5);
 
 struct VmProblem<'a> {

@@ -153,8 +153,8 @@ async fn everything(context: &Context, global: &Global, phase: &Phase) -> Result
         match report {
             // A node that has joined with too old a version never gets its own record.
             Err(ClientError::Problem(problem)) if problem.exit() == Exit::NotFound => {
-                let finding = Finding::unknown(Check::Other, "it does not find itself in the cluster's state");
-                rows.push(DoctorRow { check: "node".to_owned(), ..DoctorRow::of(name.as_str(), finding) });
+                let finding = Finding::unknown(Check::Node, "it does not find itself in the cluster's state");
+                rows.push(DoctorRow::of(name.as_str(), finding));
             }
             report => rows.extend(of_node(name, report)?),
         }
@@ -168,22 +168,22 @@ async fn check_api(context: &Context, global: &Global, endpoint: &Endpoint) -> R
     let mut config = context.target.config(global, &Environment::read())?;
     config.endpoints = vec![endpoint.clone()];
     let finding = match Client::new(config)?.cluster().await {
-        Ok(answer) => Finding::well(Check::Other, format!("{} answers", answer.value.answered_by)),
+        Ok(answer) => Finding::well(Check::Api, format!("{} answers", answer.value.answered_by)),
         Err(ClientError::Unreachable(refusals) | ClientError::Unanswered(refusals)) => {
             let why = refusals.into_iter().next().map_or_else(|| "no answer".to_owned(), |refusal| refusal.reason);
             let remedy = match endpoint {
                 Endpoint::Unix(_) => "systemctl status waifud; journalctl -u waifud",
                 Endpoint::Https { .. } => "on that host: systemctl status waifud; check the CA and TCP port 7443",
             };
-            Finding::wrong(Check::Other, why, "this endpoint cannot be used", remedy)
+            Finding::wrong(Check::Api, why, "this endpoint cannot be used", remedy)
         }
         Err(ClientError::Problem(problem)) => {
             let remedy = problem.remedy.clone().unwrap_or_else(|| "waifuctl help contexts".to_owned());
-            Finding::wrong(Check::Other, problem.detail.clone(), "it answers, but refuses requests", remedy)
+            Finding::wrong(Check::Api, problem.detail.clone(), "it answers, but refuses requests", remedy)
         }
         Err(error) => return Err(error.into()),
     };
-    Ok(DoctorRow { check: "api".to_owned(), ..DoctorRow::of(&endpoint.to_string(), finding) })
+    Ok(DoctorRow::of(&endpoint.to_string(), finding))
 }
 
 fn of_cluster(cluster: &ClusterStatus) -> Vec<DoctorRow> {
@@ -255,12 +255,12 @@ fn of_node(name: &NodeName, report: Result<NodeReport, ClientError>) -> Result<V
         Ok(report) => Ok(report.findings.into_iter().map(|finding| DoctorRow::of(name.as_str(), finding)).collect()),
         Err(ClientError::Problem(problem)) if problem.exit() == Exit::Unreachable => {
             let finding = Finding::wrong(
-                Check::Other,
+                Check::Node,
                 problem.detail.clone(),
                 "the state of its VMs is unknown",
                 format!("on {name}: systemctl status waifud"),
             );
-            Ok(vec![DoctorRow { check: "node".to_owned(), ..DoctorRow::of(name.as_str(), finding) }])
+            Ok(vec![DoctorRow::of(name.as_str(), finding)])
         }
         Err(error) => Err(error.into()),
     }

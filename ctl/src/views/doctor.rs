@@ -107,7 +107,7 @@ pub(crate) fn folded(rows: &[DoctorRow]) -> Option<Vec<DoctorRow>> {
     }
     let seen =
         format!("{} checks found nothing new; to see those of one node: waifuctl doctor --node NAME", fine.len());
-    short.push(DoctorRow::of(&format!("{} nodes", nodes.len()), Finding::well(Check::Other, seen).about("others")));
+    short.push(DoctorRow::of(&format!("{} nodes", nodes.len()), Finding::well(Check::Nodes, seen).about("others")));
     Some(short)
 }
 

@@ -8,15 +8,13 @@ use waifud_api::doctor::{Check, Finding};
 use waifud_control::ports::Probe;
 use waifud_gossip::peers::{Acceptance, Failures, Peers, UnknownNodes};
 
-const TOPIC: &str = "nodes";
-
 #[derive(Debug)]
 pub(crate) struct Connections(pub(crate) Peers);
 
 #[async_trait]
 impl Probe for Connections {
-    fn topic(&self) -> &'static str {
-        TOPIC
+    fn check(&self) -> Check {
+        Check::Nodes
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -28,12 +26,11 @@ impl Probe for Connections {
         let mut findings = judge(others, &self.0.acceptance(), &failures, &unknown_nodes);
         findings.extend(self.0.duplicate().map(|addr| {
             Finding::warning(
-                Check::Other,
+                Check::Nodes,
                 format!("another machine with this node's identity has connected from {addr}, and was refused"),
                 "its disk is a copy of this one's; if it starts while this machine is off, it replaces this node",
                 "on that machine: stop waifud, remove the directory `cluster` in its data directory, then: waifud join",
             )
-            .about(TOPIC)
         }));
         findings
     }
@@ -42,49 +39,46 @@ impl Probe for Connections {
 fn judge(others: usize, acceptance: &Acceptance, failures: &Failures, unknown_nodes: &UnknownNodes) -> Vec<Finding> {
     if *acceptance == Acceptance::NotAMember {
         let finding = Finding::wrong(
-            Check::Other,
+            Check::Nodes,
             "the other nodes report that this one was removed from the cluster",
             "what it shows of the cluster is out of date, and it may run VMs that run elsewhere by now; their disks are still here",
             "stop waifud, remove the directory `cluster` in its data directory, then: waifud join",
         );
-        return vec![finding.about(TOPIC)];
+        return vec![finding];
     }
     if *acceptance == Acceptance::Duplicate {
         let finding = Finding::wrong(
-            Check::Other,
+            Check::Nodes,
             "this machine is a copy of a running node, so the others refuse it",
             "it takes no part in the cluster, and may run copies of the other machine's VMs",
             "to replace the other machine with it: switch that off, then restart waifud here; to make it a node of its own: \
              stop waifud, remove the directory `cluster` in its data directory, then: waifud join",
         );
-        return vec![finding.about(TOPIC)];
+        return vec![finding];
     }
     if *acceptance == Acceptance::Unanswered && !unknown_nodes.is_empty() {
         let at: Vec<_> = unknown_nodes.values().map(|unknown_node| unknown_node.addr.to_string()).collect();
         let finding = Finding::wrong(
-            Check::Other,
+            Check::Nodes,
             format!("no known node answers, and unknown nodes of this cluster connect from {}", at.join(", ")),
             "all others may have been replaced while this node was off; but removed nodes could look the same",
             "on one of them: waifuctl cluster token create; then here: waifud join TOKEN",
         );
-        return vec![finding.about(TOPIC)];
+        return vec![finding];
     }
     if others == 0 {
-        return vec![Finding::unknown(Check::Other, "there is no other node").about(TOPIC)];
+        return vec![Finding::unknown(Check::Nodes, "there is no other node")];
     }
     if failures.is_empty() {
-        return vec![
-            Finding::well(Check::Other, format!("no connection errors with {others} other nodes")).about(TOPIC),
-        ];
+        return vec![Finding::well(Check::Nodes, format!("no connection errors with {others} other nodes"))];
     }
     let failed = failures.values().map(|error| {
         Finding::warning(
-            Check::Other,
+            Check::Nodes,
             error.to_string(),
             "changes, templates and requests for its VMs cannot be sent from here",
             "check that waifud runs there, and that no firewall blocks its UDP port in either direction",
         )
-        .about(TOPIC)
     });
     failed.collect()
 }

@@ -1,7 +1,7 @@
 //! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
 
 use super::own_record::complete_record;
-use crate::doctor::{POOLS_TOPIC, WITHIN};
+use crate::doctor::WITHIN;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -158,23 +158,23 @@ fn judge(pool: &PoolStatus) -> Finding {
     let reserve = pool.reserve();
     match pool.health {
         PoolHealth::Unavailable => {
-            Finding::wrong(Check::Other, format!("pool {name} is unavailable"), "its VMs wait", problem)
+            Finding::wrong(Check::Pools, format!("pool {name} is unavailable"), "its VMs wait", problem)
         }
-        PoolHealth::Full => Finding::wrong(Check::Other, seen, "its VMs are paused until there is room", remedy),
+        PoolHealth::Full => Finding::wrong(Check::Pools, seen, "its VMs are paused until there is room", remedy),
         _ if pool.is_stuck => Finding::wrong(
-            Check::Other,
+            Check::Pools,
             format!("pool {name} reads, but does not write"),
             "the writes of its guests hang",
             problem,
         ),
         PoolHealth::Low if pool.settings.ceph.is_some() => Finding::warning(
-            Check::Other,
+            Check::Pools,
             seen,
             "it takes no new disks and scheduled snapshots; when it is full, its guests stand still",
             remedy,
         ),
         _ if pool.is_shared => Finding::warning(
-            Check::Other,
+            Check::Pools,
             format!("pool {name} shares its directory"),
             "its VMs work, but it takes no new disks",
             problem,
@@ -183,21 +183,21 @@ fn judge(pool: &PoolStatus) -> Finding {
             let means = format!(
                 "it takes no new disks and scheduled snapshots; at half of its reserve of {reserve}, its VMs are paused"
             );
-            Finding::warning(Check::Other, seen, means, remedy)
+            Finding::warning(Check::Pools, seen, means, remedy)
         }
         PoolHealth::Degraded => Finding::warning(
-            Check::Other,
+            Check::Pools,
             format!("pool {name} is degraded"),
             "it may not survive another failure",
             problem,
         ),
         PoolHealth::Ok if used >= WARN_AT_PERCENT => Finding::warning(
-            Check::Other,
+            Check::Pools,
             seen,
             format!("with less than {reserve} free, it takes no new disks"),
             remedy,
         ),
-        PoolHealth::Ok => Finding::well(Check::Other, seen),
+        PoolHealth::Ok => Finding::well(Check::Pools, seen),
     }
 }
 
@@ -207,7 +207,7 @@ fn judge_leftovers(mut images: Vec<(String, NodeId)>, nodes: &[Node]) -> Option<
     let (first, holder) = images.first()?;
     let pool = first.split('/').next()?;
     Some(Finding::warning(
-        Check::Other,
+        Check::Pools,
         format!("{} images on Ceph are named for nodes that this cluster does not have, such as {first}", images.len()),
         "they are of a removed node or of another cluster, and waifud keeps them",
         format!(
@@ -224,7 +224,7 @@ fn judge_namesakes(me: NodeId, nodes: &[Node]) -> Option<Finding> {
         is_on_ceph(own, pool) && is_on_ceph(&node.pools, pool) && !is_shared([own, &node.pools], pool)
     })?;
     Some(Finding::warning(
-        Check::Other,
+        Check::Pools,
         format!("pool {pool} is another pool on Ceph than the one that {} calls so", other.name),
         "VMs cannot fail over between the two nodes",
         "compare pool and config below [[pool]] in their configurations",
@@ -235,25 +235,25 @@ fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem, is_at_limit: 
     let seen = format!("VM {vm}: {cause}");
     if !is_merge {
         let means = "a scheduled snapshot or a move fails, and is retried every minute";
-        return Finding::warning(Check::Other, seen, means, format!("waifuctl snapshot list {vm}"));
+        return Finding::warning(Check::Pools, seen, means, format!("waifuctl snapshot list {vm}"));
     }
     let remedy = format!(
         "remove the cause; if only the running guest is in the way: waifuctl stop {vm}, and start it when this is gone"
     );
     if is_at_limit {
-        return Finding::wrong(Check::Other, seen, "its snapshots and backups fail until files are merged", remedy);
+        return Finding::wrong(Check::Pools, seen, "its snapshots and backups fail until files are merged", remedy);
     }
     let means = format!(
         "deleted snapshots keep their files; when a disk has {CHAIN_MAX}, its snapshots and backups fail. The merge is retried \
          every minute"
     );
-    Finding::warning(Check::Other, seen, means, remedy)
+    Finding::warning(Check::Pools, seen, means, remedy)
 }
 
 #[async_trait]
 impl Probe for PoolMonitor {
-    fn topic(&self) -> &'static str {
-        POOLS_TOPIC
+    fn check(&self) -> Check {
+        Check::Pools
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -264,7 +264,7 @@ impl Probe for PoolMonitor {
         findings.extend(self.foreign.lock().first().map(|dataset| {
             let seen = format!("another program has created {dataset} on a disk that is deleted now");
             Finding::warning(
-                Check::Other,
+                Check::Pools,
                 seen,
                 "its space is not freed",
                 format!(
@@ -280,7 +280,7 @@ impl Probe for PoolMonitor {
                 findings.extend(judge_namesakes(me, &nodes));
                 findings.extend(vms.iter().filter_map(|vm| {
                     let Diagnosis { seen, remedy } = self.jobs.danger(vm.id)?;
-                    Some(Finding::wrong(Check::Other, format!("VM {}: {seen}", vm.name), "it may lose data", remedy))
+                    Some(Finding::wrong(Check::Pools, format!("VM {}: {seen}", vm.name), "it may lose data", remedy))
                 }));
                 for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
                     let is_at_limit = hanging.is_empty()
@@ -288,9 +288,9 @@ impl Probe for PoolMonitor {
                     findings.push(judge_upkeep(&vm.name, problem, is_at_limit));
                 }
             }
-            Err(error) => findings.push(Finding::unknown(Check::Other, chain(&error))),
+            Err(error) => findings.push(Finding::unknown(Check::Pools, chain(&error))),
         }
-        findings.into_iter().map(|finding| finding.about(self.topic())).collect()
+        findings
     }
 }
 
@@ -304,8 +304,8 @@ pub(crate) struct FenceProbe {
 
 #[async_trait]
 impl Probe for FenceProbe {
-    fn topic(&self) -> &'static str {
-        "fence"
+    fn check(&self) -> Check {
+        Check::Fence
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -318,10 +318,6 @@ impl Probe for FenceProbe {
         let _late = tokio::time::timeout(WITHIN * 9 / 10, attempt).await;
         let missing = self.missing.lock().clone();
         let means = "a VM on Ceph may not start after a failover or a crash";
-        Vec::from_iter(
-            missing.map(|MissingRight { seen, remedy }| {
-                Finding::wrong(Check::Other, seen, means, remedy).about(self.topic())
-            }),
-        )
+        Vec::from_iter(missing.map(|MissingRight { seen, remedy }| Finding::wrong(Check::Fence, seen, means, remedy)))
     }
 }

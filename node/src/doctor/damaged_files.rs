@@ -15,15 +15,14 @@ pub(crate) struct FilesProbe(pub(crate) PathBuf);
 
 #[async_trait]
 impl Probe for FilesProbe {
-    fn topic(&self) -> &'static str {
-        "files"
+    fn check(&self) -> Check {
+        Check::Files
     }
 
     async fn findings(&self) -> Vec<Finding> {
         let data = self.0.clone();
         let found = tokio::task::spawn_blocking(move || examine(&data)).await.map_err(io::Error::from).flatten();
-        let found = found.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, error.to_string())]);
-        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+        found.unwrap_or_else(|error| vec![Finding::unknown(Check::Files, error.to_string())])
     }
 }
 
@@ -32,7 +31,7 @@ fn examine(data: &Path) -> io::Result<Vec<Finding>> {
     for kind in side_files::ALL {
         for path in kind.find_damaged(data)? {
             let seen = format!("{} is damaged", path.display());
-            found.push(Finding::warning(Check::Other, seen, kind.damage.effect(), kind.damage.remedy()));
+            found.push(Finding::warning(Check::Files, seen, kind.damage.effect(), kind.damage.remedy()));
         }
     }
     Ok(found)

@@ -21,8 +21,8 @@ pub(crate) struct DevicesProbe {
 
 #[async_trait]
 impl Probe for DevicesProbe {
-    fn topic(&self) -> &'static str {
-        "devices"
+    fn check(&self) -> Check {
+        Check::Devices
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -34,7 +34,7 @@ impl Probe for DevicesProbe {
                 if view.vm_by_name(name)?.is_none() {
                     let seen = format!("{} starts after {name}, and no VM has that name", vm.name);
                     let remedy = format!("waifuctl set {} --start-after VM,…", vm.name);
-                    unknown.push(Finding::warning(Check::Other, seen, "it does not wait", remedy).about("start order"));
+                    unknown.push(Finding::warning(Check::StartOrder, seen, "it does not wait", remedy));
                 }
             }
             Ok((view.node(me)?, vms, unknown))
@@ -42,9 +42,9 @@ impl Probe for DevicesProbe {
         let examine = async {
             let (node, vms, unknown) = read.await.ok()?;
             let found = tokio::task::spawn_blocking(move || Some(examine(&node?, &vms))).await.ok()??;
-            Some(found.into_iter().map(|finding| finding.about(self.topic())).chain(unknown).collect())
+            Some(found.into_iter().chain(unknown).collect())
         };
-        let failed = || vec![Finding::unknown(Check::Other, "the state cannot be read").about(self.topic())];
+        let failed = || vec![Finding::unknown(Check::Devices, "the state cannot be read")];
         examine.await.unwrap_or_else(failed)
     }
 }
@@ -53,7 +53,12 @@ fn examine(node: &Node, vms: &[Vm]) -> Vec<Finding> {
     let of_vms = vms.iter().flat_map(|vm| {
         node.host.misfits(&vm.spec).into_iter().map(|Misfit { field, why }| {
             let seen = format!("{} needs its setting {field}", vm.name);
-            Finding::wrong(Check::Other, seen, "it may not start, or lack its network", format!("{} {why}", node.name))
+            Finding::wrong(
+                Check::Devices,
+                seen,
+                "it may not start, or lack its network",
+                format!("{} {why}", node.name),
+            )
         })
     });
     let mut found: Vec<_> =
@@ -61,7 +66,7 @@ fn examine(node: &Node, vms: &[Vm]) -> Vec<Finding> {
     if found.is_empty() {
         let iommu = pci::missing_iommu()
             .map_or_else(|| "the IOMMU is on".to_owned(), |steps| format!("for PCI devices, {steps}"));
-        found.push(Finding::well(Check::Other, format!("{} named; {iommu}", node.host.devices.len())));
+        found.push(Finding::well(Check::Devices, format!("{} named; {iommu}", node.host.devices.len())));
     }
     found
 }
@@ -69,18 +74,18 @@ fn examine(node: &Node, vms: &[Vm]) -> Vec<Finding> {
 fn device(node: &Node, name: &DeviceName, source: &DeviceSource) -> Option<Finding> {
     let scan = format!("waifuctl device scan {}", node.name);
     match (source, obstacle(source)) {
-        (_, Some(why)) => Some(Finding::wrong(Check::Other, format!("{name}: {why}"), "no VM starts with it", scan)),
+        (_, Some(why)) => Some(Finding::wrong(Check::Devices, format!("{name}: {why}"), "no VM starts with it", scan)),
         (DeviceSource::Usb { id, serial, port }, _) => {
             let why = plug(id, serial.as_deref(), port.as_deref()).err()?;
             Some(Finding::warning(
-                Check::Other,
+                Check::Devices,
                 format!("{name}: {why}"),
                 "its VM runs without it until it is back",
                 scan,
             ))
         }
         (DeviceSource::Dir(path), _) if let Some(path) = dirs::trusting_mount(path) => Some(Finding::warning(
-            Check::Other,
+            Check::Devices,
             format!("{name}: {path} is mounted without nosuid and nodev"),
             dirs::DANGER,
             dirs::remedy(&path),

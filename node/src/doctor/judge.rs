@@ -133,32 +133,29 @@ pub(super) fn kvm(accel: Accel) -> Finding {
 
 pub(super) fn read_only_rules(directory: &str) -> Finding {
     Finding::warning(
-        Check::Other,
+        Check::Apparmor,
         format!("{directory} is read-only for waifud"),
         "the deleted snapshots of running VMs cannot be merged, so their backups will fail in the end",
         format!("systemctl edit waifud, add ReadWritePaths=-{directory} below [Service], and systemctl restart waifud"),
     )
-    .about("AppArmor")
 }
 
 pub(super) fn inactive_unit(unit: &str) -> Finding {
     Finding::warning(
-        Check::Other,
+        Check::Systemd,
         format!("{unit} is not active"),
         "waifud needs it to move or shut down its guests before the host goes down",
         format!("systemctl start {unit}. If that is not found, first: waifud unit {unit} > /etc/systemd/system/{unit}"),
     )
-    .about("systemd")
 }
 
 pub(super) fn missing_panel() -> Finding {
     Finding::warning(
-        Check::Other,
+        Check::Panel,
         "this waifud was built without the web panel, because npm was missing or failed",
         "browsers get only a notice from this node; the API and waifuctl work",
         "apt install npm, repeat your cargo install with --force, and systemctl restart waifud",
     )
-    .about("panel")
 }
 
 pub(super) fn routes(cluster: Ipv4Net, missing: &[&str], conflicts: &[UsedNetwork]) -> Finding {

@@ -19,8 +19,8 @@ pub(super) struct KnownFaults {
 
 #[async_trait]
 impl Probe for KnownFaults {
-    fn topic(&self) -> &'static str {
-        "packages"
+    fn check(&self) -> Check {
+        Check::Packages
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -31,13 +31,13 @@ impl Probe for KnownFaults {
                 let pinned = with_uefi.filter_map(|vm| Some((&vm.name, vm.spec.hardware.inherited.loader.as_ref()?)));
                 pinned.filter_map(|(name, loader)| firmware(name, loader, Path::new("/var/lib/dpkg"))).collect()
             }
-            Err(error) => vec![Finding::unknown(Check::Other, chain(&error))],
+            Err(error) => vec![Finding::unknown(Check::Packages, chain(&error))],
         };
         let version = fs::read_to_string("/sys/module/zfs/version").unwrap_or_default();
         for pool in self.pools.iter().filter(|pool| pool.kind == PoolKind::Zfs && damages_snapshots(&version)) {
             found.extend(encrypted(pool, version.trim()).await);
         }
-        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+        found
     }
 }
 
@@ -47,7 +47,7 @@ fn firmware(vm: &VmName, loader: &Loader, dpkg: &Path) -> Option<Finding> {
     if let Some(missing) = named().find(|file| !Path::new(file).exists()) {
         let seen = format!("{vm} needs the firmware {missing}, which this node lacks");
         let remedy = "copy that file from a machine with Debian 12, or from its package ovmf";
-        return Some(Finding::wrong(Check::Other, seen, "its guest cannot start", remedy));
+        return Some(Finding::wrong(Check::Packages, seen, "its guest cannot start", remedy));
     }
     let [packaged, kept] =
         ["info/ovmf.list", "diversions"].map(|file| fs::read_to_string(dpkg.join(file)).unwrap_or_default());
@@ -58,7 +58,12 @@ fn firmware(vm: &VmName, loader: &Loader, dpkg: &Path) -> Option<Finding> {
     let keep = Vec::from_iter(files.iter().map(|file| format!("dpkg-divert --local --no-rename {file}")));
     (!keep.is_empty()).then(|| {
         let seen = format!("{vm} needs the firmware {}, which the upgrade to Debian 13 removes", loader.code);
-        Finding::warning(Check::Other, seen, "its guest could not start then", format!("keep it: {}", keep.join("; ")))
+        Finding::warning(
+            Check::Packages,
+            seen,
+            "its guest could not start then",
+            format!("keep it: {}", keep.join("; ")),
+        )
     })
 }
 
@@ -74,7 +79,7 @@ async fn encrypted(pool: &PoolSettings, version: &str) -> Option<Finding> {
         Command::new("zfs").args(["get", "-Ho", "value", "encryption", &pool.place]).kill_on_drop(true).output();
     asked.await.ok()?.stdout.starts_with(b"aes").then(|| {
         Finding::warning(
-            Check::Other,
+            Check::Packages,
             format!("pool {} is encrypted, and ZFS {version} has a known fault with that", pool.name),
             "backups, replicas and moves can damage its snapshots, and then fail",
             "install ZFS 2.2.8, 2.3.3 or newer, and reboot; Debian 13 has that, but the backports of Debian 12 do not",

@@ -48,7 +48,6 @@ pub(crate) use devices::DevicesProbe;
 
 /// Time limit of a check. Whatever works answers within milliseconds, and the user waits for the slowest check.
 pub(crate) const WITHIN: Duration = Duration::from_secs(2);
-pub(crate) const POOLS_TOPIC: &str = "pools";
 /// Maximum size of the name server's answer to a query without records: a header and the question.
 const ANSWER_MAX: usize = 512;
 
@@ -238,8 +237,7 @@ impl Doctor for NodeDoctor {
         findings.extend(systemd::inactive_units().map(judge::inactive_unit));
         findings.extend(option_env!("WAIFUD_PANEL_IS_STUB").is_some().then(judge::missing_panel));
         // A pool that hangs or is full is the likely cause of other findings.
-        findings
-            .sort_by_key(|finding| finding.verdict != Verdict::Wrong || finding.topic.as_deref() != Some(POOLS_TOPIC));
+        findings.sort_by_key(|finding| finding.verdict != Verdict::Wrong || finding.check != Check::Pools);
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings
     }

@@ -5,7 +5,7 @@ use super::WITHIN;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use std::{fmt::Debug, sync::Arc};
-use waifud_api::doctor::{Check, Finding};
+use waifud_api::doctor::Finding;
 use waifud_control::ports::Probe;
 
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl Probes {
             let late = format!("no answer in {} s", WITHIN.as_secs());
             tokio::time::timeout(WITHIN, probe.findings())
                 .await
-                .unwrap_or_else(|_| vec![Finding::unknown(Check::Other, late).about(probe.topic())])
+                .unwrap_or_else(|_| vec![Finding::unknown(probe.check(), late)])
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -34,14 +34,15 @@ mod tests {
     use super::*;
     use async_trait::async_trait;
     use std::future;
+    use waifud_api::doctor::Check;
 
     #[derive(Debug)]
     struct Hangs;
 
     #[async_trait]
     impl Probe for Hangs {
-        fn topic(&self) -> &'static str {
-            "hanging"
+        fn check(&self) -> Check {
+            Check::Pools
         }
 
         async fn findings(&self) -> Vec<Finding> {
@@ -54,12 +55,12 @@ mod tests {
 
     #[async_trait]
     impl Probe for Well {
-        fn topic(&self) -> &'static str {
-            "mesh"
+        fn check(&self) -> Check {
+            Check::Mesh
         }
 
         async fn findings(&self) -> Vec<Finding> {
-            vec![Finding::well(Check::Other, "all nodes answer").about(self.topic())]
+            vec![Finding::well(Check::Mesh, "all nodes answer")]
         }
     }
 
@@ -69,7 +70,7 @@ mod tests {
         probes.add(Arc::new(Hangs));
         probes.add(Arc::new(Well));
         let found: Vec<_> = probes.findings().await.iter().map(|f| (f.name(), f.seen.clone())).collect();
-        assert_eq!(found[0], ("hanging".to_owned(), "no answer in 2 s".to_owned()));
+        assert_eq!(found[0], ("pools".to_owned(), "no answer in 2 s".to_owned()));
         assert_eq!(found[1], ("mesh".to_owned(), "all nodes answer".to_owned()));
     }
 }

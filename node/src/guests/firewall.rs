@@ -140,8 +140,8 @@ impl Enforcer for Keeper {
 
 #[async_trait]
 impl Probe for Keeper {
-    fn topic(&self) -> &'static str {
-        "rules"
+    fn check(&self) -> Check {
+        Check::Rules
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -149,19 +149,19 @@ impl Probe for Keeper {
         let mut found = Vec::from_iter(failure.as_ref().map(|why| {
             let means = "earlier rules apply here, or none; VMs with rules do not start";
             let remedy = "check that nft list ruleset works on this host; waifud keeps trying";
-            Finding::wrong(Check::Other, format!("the rules are not in force: {why}"), means, remedy)
+            Finding::wrong(Check::Rules, format!("the rules are not in force: {why}"), means, remedy)
         }));
         if let Some((at, open)) = gap.filter(|(at, _)| at.elapsed() < REPORTED) {
             let seen = format!("another program removed the rules {} min ago", at.elapsed().as_secs() / 60);
             let means = format!("the VMs here were open for {:.1} s", open.as_secs_f32());
             let remedy = "take `flush ruleset` out of /etc/nftables.conf, and let that file delete only its own tables";
-            found.push(Finding::warning(Check::Other, seen, means, remedy));
+            found.push(Finding::warning(Check::Rules, seen, means, remedy));
         }
         let own = recorded.vms.iter().filter(|vm| vm.node == self.me && policy.guests.contains_key(&vm.ip));
         for vm in own.filter(|vm| !vm.spec.hardware.bridges.is_empty()) {
             let seen = format!("{} has rules, and a card in the LAN", vm.name);
             let remedy = "remove that card, or filter it inside the guest";
-            found.push(Finding::warning(Check::Other, seen, "rules do not cover that card", remedy));
+            found.push(Finding::warning(Check::Rules, seen, "rules do not cover that card", remedy));
         }
         let observed = self.observed.borrow().clone();
         for (address, mut vms) in users(&recorded.with_further) {
@@ -172,12 +172,12 @@ impl Probe for Keeper {
                 let seen =
                     format!("{} and {} both answer for their further address {address}", first.name, second.name);
                 let remedy = "let the guests reach each other at their own addresses: multicast does not cross nodes";
-                found.push(Finding::warning(Check::Other, seen, "only one of them gets its packets", remedy));
+                found.push(Finding::warning(Check::Rules, seen, "only one of them gets its packets", remedy));
             }
         }
         if found.is_empty() && !policy.barriers.is_empty() {
-            found.push(Finding::well(Check::Other, "the firewall's rules are in force"));
+            found.push(Finding::well(Check::Rules, "the firewall's rules are in force"));
         }
-        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+        found
     }
 }

@@ -78,16 +78,16 @@ impl MeshProbe {
 
 #[async_trait]
 impl Probe for MeshProbe {
-    fn topic(&self) -> &'static str {
-        "mesh"
+    fn check(&self) -> Check {
+        Check::Mesh
     }
 
     async fn findings(&self) -> Vec<Finding> {
         let Some(running) = self.running.borrow().clone() else {
-            return vec![Finding::unknown(Check::Other, "the mesh is not up; waifud's log shows why").about("mesh")];
+            return vec![Finding::unknown(Check::Mesh, "the mesh is not up; waifud's log shows why")];
         };
         let Ok(before) = running.mesh.status().await else {
-            return vec![Finding::unknown(Check::Other, "could not read the status of the mesh").about("mesh")];
+            return vec![Finding::unknown(Check::Mesh, "could not read the status of the mesh")];
         };
         let alive = self.liveness.borrow().alive.clone();
         let others = running.members.nodes.iter().filter(|node| node.id != self.own.node && alive.contains(&node.id));
@@ -98,7 +98,7 @@ impl Probe for MeshProbe {
         let answered = ways.await;
         let status = match running.mesh.status().await {
             Ok(status) => status,
-            Err(error) => return vec![Finding::unknown(Check::Other, error.to_string()).about("mesh")],
+            Err(error) => return vec![Finding::unknown(Check::Mesh, error.to_string())],
         };
         let ways = others.zip(answered).map(|(node, answered)| {
             let way = match node.mesh {
@@ -120,7 +120,7 @@ impl Probe for MeshProbe {
         let soft = |finding: Finding| match finding.verdict {
             Verdict::Wrong => {
                 let seen = format!("{}, but waifud has just started here; ask again in a moment", finding.seen);
-                Finding::unknown(Check::Other, seen).about("mesh")
+                Finding::unknown(Check::Mesh, seen)
             }
             _ => finding,
         };
@@ -197,7 +197,7 @@ fn report(ways: &[(NodeName, Way)], mtu: u16) -> Vec<Finding> {
             .collect();
         let ports = ports.into_iter().collect::<Vec<_>>().join(", ");
         findings.push(Finding::wrong(
-            Check::Other,
+            Check::Mesh,
             format!("no WireGuard packet comes back from {names}"),
             "VMs on this node and VMs there cannot reach each other",
             format!(
@@ -209,7 +209,7 @@ fn report(ways: &[(NodeName, Way)], mtu: u16) -> Vec<Finding> {
         ways.iter().filter_map(|(_, way)| if let Way::Narrow(size) = way { Some(*size) } else { None }).min();
     if let (Some(size), Some(names)) = (narrowest, names(|way| matches!(way, Way::Narrow(_)))) {
         findings.push(Finding::wrong(
-            Check::Other,
+            Check::Mesh,
             format!("packets of {mtu} bytes to {names} are lost, and those of {size} bytes arrive"),
             "between VMs of these nodes ping works, and larger transfers hang",
             format!(
@@ -220,23 +220,23 @@ fn report(ways: &[(NodeName, Way)], mtu: u16) -> Vec<Finding> {
     }
     if let Some(names) = names(|way| *way == Way::Unanswered) {
         findings.push(Finding::unknown(
-            Check::Other,
+            Check::Mesh,
             format!("the tunnel to {names} is up, and test packets get no answer: a firewall there may drop them"),
         ));
     }
     if let Some(names) = names(|way| *way == Way::Keyless) {
-        findings.push(Finding::unknown(Check::Other, format!("{names} has not published its key for the mesh yet")));
+        findings.push(Finding::unknown(Check::Mesh, format!("{names} has not published its key for the mesh yet")));
     }
     if findings.is_empty() {
         findings.push(match ways.len() {
-            0 => Finding::unknown(Check::Other, "no other node is heard"),
-            1 => Finding::well(Check::Other, format!("the other node answers, also to packets of {mtu} bytes")),
+            0 => Finding::unknown(Check::Mesh, "no other node is heard"),
+            1 => Finding::well(Check::Mesh, format!("the other node answers, also to packets of {mtu} bytes")),
             count => {
-                Finding::well(Check::Other, format!("all {count} other nodes answer, also to packets of {mtu} bytes"))
+                Finding::well(Check::Mesh, format!("all {count} other nodes answer, also to packets of {mtu} bytes"))
             }
         });
     }
-    findings.into_iter().map(|finding| finding.about("mesh")).collect()
+    findings
 }
 
 #[cfg(test)]

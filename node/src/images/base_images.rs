@@ -225,14 +225,14 @@ const fn coarse(bytes: u64) -> u64 {
 
 #[async_trait]
 impl Probe for BaseImageMonitor {
-    fn topic(&self) -> &'static str {
-        findings::TOPIC
+    fn check(&self) -> Check {
+        Check::Templates
     }
 
     async fn findings(&self) -> Vec<Finding> {
         let mut found = match self.inventory().await {
             Ok(inventory) => findings::judge(&inventory),
-            Err(error) => vec![Finding::unknown(Check::Other, error).about(findings::TOPIC)],
+            Err(error) => vec![Finding::unknown(Check::Templates, error)],
         };
         found.extend(check_confinement().await.err().map(|error| findings::unconfined(&chain(&error))));
         found

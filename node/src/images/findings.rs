@@ -8,7 +8,6 @@ use waifud_api::doctor::{Check, Finding};
 use waifud_model::{digest::Blake3, ids::VmId, name::TemplateName, vm::Vm};
 use waifud_storage::images::OtherUser;
 
-pub(super) const TOPIC: &str = "templates";
 /// Longer lists are not more useful.
 const NAMED: usize = 5;
 
@@ -68,9 +67,9 @@ pub(super) fn judge(inventory: &Inventory) -> Vec<Finding> {
             1 => "the base image of the disks here is intact".to_owned(),
             count => format!("the {count} base images of the disks here are intact"),
         };
-        findings.push(Finding::well(Check::Other, seen));
+        findings.push(Finding::well(Check::Templates, seen));
     }
-    findings.into_iter().map(|finding| finding.about(TOPIC)).collect()
+    findings
 }
 
 /// `qemu-img` reads new images with all rights of the daemon.
@@ -78,7 +77,7 @@ pub(super) fn unconfined(reason: &str) -> Finding {
     let seen = format!("qemu-img cannot be confined while it reads new images: {reason}");
     let means = "an image that exploits a fault in qemu-img could take over this node";
     let remedy = "use a kernel with Landlock, as Debian's is; until then, add only images that you trust";
-    Finding::warning(Check::Other, seen, means, remedy).about(TOPIC)
+    Finding::warning(Check::Templates, seen, means, remedy)
 }
 
 fn lost(image: &Image) -> Finding {
@@ -90,12 +89,12 @@ fn lost(image: &Image) -> Finding {
         "do not stop them; start a node that has the image, or add the same file again through this node: \
          waifuctl template add {template} --file IMAGE"
     );
-    Finding::wrong(Check::Other, seen, means, remedy)
+    Finding::wrong(Check::Templates, seen, means, remedy)
 }
 
 fn shared(OtherUser { name, removal }: &OtherUser) -> Finding {
     Finding::warning(
-        Check::Other,
+        Check::Templates,
         format!("the directory of images is also used by node {name}"),
         "images of deleted templates are kept, in case that node's disks need them",
         format!("give each node a copy of the directory. Only when {name} no longer uses this one: {removal}"),
@@ -106,7 +105,7 @@ fn unread(unread: &BTreeMap<PathBuf, String>) -> Option<Finding> {
     let (_, reason) = unread.first_key_value()?;
     let more = if unread.len() > 1 { format!(", and {} more", unread.len() - 1) } else { String::new() };
     Some(Finding::warning(
-        Check::Other,
+        Check::Templates,
         format!("the base image of a disk could not be determined: {reason}{more}"),
         "images of deleted templates are kept, in case that disk needs them",
         "make its pool or file system available, or delete the disk if it is not needed",
@@ -118,7 +117,7 @@ fn strays(files: &[PathBuf]) -> Option<Finding> {
     let first = files.first()?.display();
     let more = if files.len() > 1 { format!(", and {} more", files.len() - 1) } else { String::new() };
     Some(Finding::warning(
-        Check::Other,
+        Check::Templates,
         format!("no template has {first}{more}, and no deleted template had it"),
         "it is kept, and takes space",
         format!("to use it: waifuctl template add NAME --file {first}; to give it up: rm {first}"),
@@ -135,7 +134,7 @@ fn single(inventory: &Inventory) -> Option<Finding> {
     let names = at_risk.iter().map(|image| image.name()).collect();
     let disks = at_risk.iter().flat_map(|image| image.disks.iter().cloned()).collect();
     Some(Finding::warning(
-        Check::Other,
+        Check::Templates,
         format!("only this node has {}", list(&names)),
         format!("if the file is lost, {} cannot start again", list(&disks)),
         format!(
@@ -181,7 +180,7 @@ mod tests {
         assert_eq!(verdicts(&inventory(1, image(true, 0)))[0].0, Verdict::Well, "there is no other node");
 
         let single = judge(&inventory(3, image(true, 0)));
-        assert_eq!((single.len(), single[0].verdict, single[0].name().as_str()), (1, Verdict::Warning, TOPIC));
+        assert_eq!((single.len(), single[0].verdict, single[0].name().as_str()), (1, Verdict::Warning, "templates"));
         assert!(single[0].seen.starts_with("only this node has tiny@"), "{}", single[0].seen);
 
         let lost = judge(&inventory(3, Image { failure: Some("no node has it".to_owned()), ..image(false, 0) }));
@@ -201,7 +200,7 @@ mod tests {
     #[test]
     fn missing_confinement_is_a_warning_with_its_reason() {
         let finding = unconfined("this kernel has no Landlock");
-        assert_eq!((finding.verdict, finding.name().as_str()), (Verdict::Warning, TOPIC));
+        assert_eq!((finding.verdict, finding.name().as_str()), (Verdict::Warning, "templates"));
         assert!(finding.seen.ends_with("new images: this kernel has no Landlock"), "{}", finding.seen);
     }
 

@@ -35,7 +35,7 @@ pub struct Finding {
     /// How to fix a problem. If it is a command, it can be copied as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
-    /// What was checked if `check` is `other`.
+    /// The name of the check, for people. Without it, `check` is the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     /// True if an administrator knows of this warning. Clients do not count it.
@@ -48,10 +48,10 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The same finding about something that has no [`Check`] of its own, for example `mesh`.
+    /// The same finding under another name than that of its [`Check`].
     #[must_use]
     pub fn about(self, topic: impl Into<String>) -> Self {
-        Self { check: Check::Other, topic: Some(topic.into()), ..self }
+        Self { topic: Some(topic.into()), ..self }
     }
 
     /// The name of the check, for people.
@@ -66,7 +66,8 @@ impl Finding {
             seen: seen.into(),
             means: None,
             remedy: None,
-            topic: None,
+            // Programs of 0.4.0 read every check after `Redis` as `other`, and show the topic.
+            topic: (check > Check::Redis).then(|| check.to_string()),
             acknowledged: false,
             silent_node: None,
         }
@@ -88,7 +89,7 @@ impl Finding {
     }
 }
 
-/// The kinds of checks: the ten most common problems.
+/// The kinds of checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Check {
@@ -112,11 +113,86 @@ pub enum Check {
     Versions,
     /// Does the shared cache answer?
     Redis,
-    /// A check that has no value of its own, or that only a newer server knows.
+    /// Does the endpoint answer?
+    Api,
+    /// Can waifud change the guests' AppArmor rules?
+    Apparmor,
+    /// Does everything have a recent, verified backup?
+    BackupCoverage,
+    /// Do backups finish within their interval?
+    BackupSchedules,
+    /// Are the backup targets usable, and their backups intact?
+    Backups,
+    /// Does the node take part in changes?
+    Consensus,
+    /// Does the CPU have the features of the cluster's VMs?
+    Cpu,
+    /// Does the host have the devices that its VMs need?
+    Devices,
+    /// Is every disk used by a VM?
+    Disks,
+    /// Does libvirt have domains of other programs?
+    Domains,
+    /// Can expired VMs be handled?
+    Expiry,
+    /// Can VMs fail over?
+    Failover,
+    /// May the node fence others in Ceph?
+    Fence,
+    /// Are the node's own files intact?
+    Files,
+    /// Does another program's packet filter drop packets of VMs?
+    Firewall,
+    /// Are the ports and addresses of forwards free?
+    Forwards,
+    /// Is the guests' network set up?
+    GuestNetwork,
+    /// Do packets pass the tunnels to the other nodes?
+    Mesh,
+    /// Does the node report its findings?
+    Node,
+    /// Do the connections to the other nodes work?
+    Nodes,
+    /// Does the node have more of a VM than the cluster's state records?
+    OlderState,
+    /// Does a forward open a port that the firewall closes?
+    OpenForwards,
+    /// Is a pool overcommitted?
+    Overcommit,
+    /// Do the host's packages have known faults?
+    Packages,
+    /// Does this build have the web panel?
+    Panel,
+    /// Does periodic work succeed?
+    PeriodicWork,
+    /// Are the VMs on the nodes that their settings ask for?
+    Placement,
+    /// Are the pools healthy?
+    Pools,
+    /// Are the replicas recent?
+    Replicas,
+    /// Will a changed schedule delete snapshots or backups?
+    Retention,
+    /// Are the firewall's rules in force?
+    Rules,
+    /// Does single sign-on work?
+    Sso,
+    /// Do the VMs in `start_after` exist?
+    StartOrder,
+    /// Are the needed systemd units active?
+    Systemd,
+    /// Are the base images intact and refreshed?
+    Templates,
+    /// Does the host know the cluster's time zone?
+    TimeZone,
+    /// Are the VMs in their desired state?
+    Vms,
+    /// A check that only a newer server knows. Nodes of 0.4.0 also send it for every check after `redis`.
     #[serde(other)]
     Other,
 }
 
+/// Acknowledgements are stored under these names, so they must not change.
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
@@ -130,6 +206,43 @@ impl fmt::Display for Check {
             Self::Certificates => "certificates",
             Self::Versions => "versions",
             Self::Redis => "redis",
+            Self::Api => "api",
+            Self::Apparmor => "AppArmor",
+            Self::BackupCoverage => "backup coverage",
+            Self::BackupSchedules => "backup schedules",
+            Self::Backups => "backups",
+            Self::Consensus => "consensus",
+            Self::Cpu => "cpu",
+            Self::Devices => "devices",
+            Self::Disks => "disks",
+            Self::Domains => "domains",
+            Self::Expiry => "expiry",
+            Self::Failover => "failover",
+            Self::Fence => "fence",
+            Self::Files => "files",
+            Self::Firewall => "firewall",
+            Self::Forwards => "forwards",
+            Self::GuestNetwork => "guest network",
+            Self::Mesh => "mesh",
+            Self::Node => "node",
+            Self::Nodes => "nodes",
+            Self::OlderState => "older state",
+            Self::OpenForwards => "open forwards",
+            Self::Overcommit => "overcommit",
+            Self::Packages => "packages",
+            Self::Panel => "panel",
+            Self::PeriodicWork => "periodic work",
+            Self::Placement => "placement",
+            Self::Pools => "pools",
+            Self::Replicas => "replicas",
+            Self::Retention => "retention",
+            Self::Rules => "rules",
+            Self::Sso => "sso",
+            Self::StartOrder => "start order",
+            Self::Systemd => "systemd",
+            Self::Templates => "templates",
+            Self::TimeZone => "time zone",
+            Self::Vms => "VMs",
             Self::Other => "other",
         })
     }
@@ -175,12 +288,19 @@ mod tests {
             findings: vec![
                 Finding::well(Check::Libvirt, "answers"),
                 Finding::wrong(Check::Disk, "full", "no VM can be made", "df -h"),
-                Finding::well(Check::Other, "all nodes answer").about("mesh"),
+                Finding::well(Check::Mesh, "all nodes answer"),
             ],
         };
-        expect![[r#"{"node":"n1","at":"2025-10-09T08:53:20.000Z","version":"0.1.0","findings":[{"check":"libvirt","verdict":"well","seen":"answers"},{"check":"disk","verdict":"wrong","seen":"full","means":"no VM can be made","remedy":"df -h"},{"check":"other","verdict":"well","seen":"all nodes answer","topic":"mesh"}]}"#]]
+        expect![[r#"{"node":"n1","at":"2025-10-09T08:53:20.000Z","version":"0.1.0","findings":[{"check":"libvirt","verdict":"well","seen":"answers"},{"check":"disk","verdict":"wrong","seen":"full","means":"no VM can be made","remedy":"df -h"},{"check":"mesh","verdict":"well","seen":"all nodes answer","topic":"mesh"}]}"#]]
             .assert_eq(&serde_json::to_string(&report).unwrap());
         assert_eq!(serde_json::from_str::<NodeReport>(&serde_json::to_string(&report).unwrap()).unwrap(), report);
         assert_eq!(serde_json::from_str::<Check>("\"moon_phase\"").unwrap(), Check::Other);
+    }
+
+    #[test]
+    fn finding_of_0_4_has_the_same_name() {
+        let old = r#"{"check":"other","verdict":"well","seen":"up","topic":"guest network"}"#;
+        let old: Finding = serde_json::from_str(old).unwrap();
+        assert_eq!(old.name(), Finding::well(Check::GuestNetwork, "up").name());
     }
 }

@@ -192,9 +192,27 @@ pub enum ProblemCode {
     Halted,
     /// The node is not a member of a cluster yet.
     NotInitialised,
+    /// There is no such task.
+    NoSuchTask,
+    /// There is no such rule.
+    NoSuchRule,
+    /// There is no such forward.
+    NoSuchForward,
+    /// There is no such snapshot.
+    NoSuchSnapshot,
+    /// There is no such backup, target or file.
+    NoSuchBackup,
+    /// There would be too many snapshots.
+    TooManySnapshots,
+    /// A pool has no room.
+    PoolFull,
+    /// This is not possible now.
+    NotNow,
+    /// The work on a backup failed.
+    BackupFailed,
     /// Internal error. The server's log has details under `request_id`.
     Internal,
-    /// A code that only a newer server knows.
+    /// A code that only a newer server knows. Nodes of 0.4.0 also send it for problems that had no code then.
     #[serde(other)]
     Other,
 }
@@ -208,7 +226,7 @@ struct Facts {
 
 impl ProblemCode {
     /// All codes that a server of this version sends.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 48] = [
         Self::Invalid,
         Self::UnsupportedMedia,
         Self::TooLarge,
@@ -247,6 +265,15 @@ impl ProblemCode {
         Self::ClockSkew,
         Self::Halted,
         Self::NotInitialised,
+        Self::NoSuchTask,
+        Self::NoSuchRule,
+        Self::NoSuchForward,
+        Self::NoSuchSnapshot,
+        Self::NoSuchBackup,
+        Self::TooManySnapshots,
+        Self::PoolFull,
+        Self::NotNow,
+        Self::BackupFailed,
         Self::Internal,
     ];
 
@@ -291,6 +318,15 @@ impl ProblemCode {
             Self::ClockSkew => ("clock_skew", 503, Exit::Failed, "The cluster's clocks differ too much"),
             Self::Halted => ("halted", 503, Exit::Failed, "This node has stopped taking part"),
             Self::NotInitialised => ("not_initialised", 503, Exit::Failed, "The node is in no cluster yet"),
+            Self::NoSuchTask => ("no_such_task", 404, Exit::NotFound, "There is no such task"),
+            Self::NoSuchRule => ("no_such_rule", 404, Exit::NotFound, "There is no such rule"),
+            Self::NoSuchForward => ("no_such_forward", 404, Exit::NotFound, "There is no such forward"),
+            Self::NoSuchSnapshot => ("no_such_snapshot", 404, Exit::NotFound, "There is no such snapshot"),
+            Self::NoSuchBackup => ("no_such_backup", 404, Exit::NotFound, "There is no such backup, target or file"),
+            Self::TooManySnapshots => ("too_many_snapshots", 409, Exit::Conflict, "There would be too many snapshots"),
+            Self::PoolFull => ("pool_full", 409, Exit::Conflict, "A pool has no room"),
+            Self::NotNow => ("not_now", 409, Exit::Conflict, "This is not possible now"),
+            Self::BackupFailed => ("backup_failed", 502, Exit::Failed, "The work on a backup failed"),
             Self::Internal => ("internal", 500, Exit::Failed, "Something went wrong in the server"),
             Self::Other => ("other", 500, Exit::Failed, "A problem that this client does not know"),
         };
@@ -394,6 +430,15 @@ mod tests {
             clock_skew         503 1
             halted             503 1
             not_initialised    503 1
+            no_such_task       404 3
+            no_such_rule       404 3
+            no_such_forward    404 3
+            no_such_snapshot   404 3
+            no_such_backup     404 3
+            too_many_snapshots 409 7
+            pool_full          409 7
+            not_now            409 7
+            backup_failed      502 1
             internal           500 1
         "#]]
         .assert_eq(&table);
@@ -433,7 +478,7 @@ mod tests {
 
     #[test]
     fn unknown_code_gets_exit_status_from_http_status() {
-        let text = r#"{"type":"urn:x","title":"t","status":404,"detail":"d","code":"no_such_snapshot"}"#;
+        let text = r#"{"type":"urn:x","title":"t","status":404,"detail":"d","code":"no_such_moon"}"#;
         let problem: Problem = serde_json::from_str(text).unwrap();
         assert_eq!((problem.code, problem.exit()), (ProblemCode::Other, Exit::NotFound));
     }

@@ -123,22 +123,22 @@ pub struct ExpiryProbe(pub Handle, pub NodeId);
 
 #[async_trait]
 impl Probe for ExpiryProbe {
-    fn topic(&self) -> &'static str {
-        "expiry"
+    fn check(&self) -> Check {
+        Check::Expiry
     }
 
     async fn findings(&self) -> Vec<Finding> {
         let Self(consensus, me) = self;
         let vms = match consensus.read(|view| view.expiring_vms()).await {
             Ok(vms) => vms,
-            Err(error) => return vec![Finding::unknown(Check::Other, chain(&error)).about(self.topic())],
+            Err(error) => return vec![Finding::unknown(Check::Expiry, chain(&error))],
         };
         let waits = |vm: &&Vm| vm.node == *me && vm.expiry.is_some_and(|expiry| expiry.waits(consensus.history()));
         let finding = |Vm { name, .. }: &Vm| {
             let seen = format!("the expiry of {name} waits, because an older state was put back");
             let remedy = format!("waifuctl set {name} --expires TIME (or never), or waifuctl delete {name}");
-            Finding::warning(Check::Other, seen, "it may have been extended since, so the VM is kept", remedy)
+            Finding::warning(Check::Expiry, seen, "it may have been extended since, so the VM is kept", remedy)
         };
-        vms.iter().filter(waits).map(|vm| finding(vm).about(self.topic())).collect()
+        vms.iter().filter(waits).map(finding).collect()
     }
 }

@@ -97,7 +97,6 @@ pub(crate) async fn findings(app: &App, scope: &Scope) -> Result<Vec<Finding>, F
         !one.vms.is_empty()
     });
     let means = "the forward and the rules do not agree on who may connect";
-    let warning =
-        |Conflict { seen, command }| Finding::warning(Check::Other, seen, means, command).about("open forwards");
+    let warning = |Conflict { seen, command }| Finding::warning(Check::OpenForwards, seen, means, command);
     Ok(forwards.all.iter().filter_map(|one| conflict(one, &rules)).map(warning).collect())
 }

@@ -19,7 +19,9 @@ use waifud_model::{
     backup,
     command::Command,
     name::TargetName,
-    storage::{CHAINED_SNAPSHOTS_MAX, KeepRule, Retention, ScheduleRule, RuleChange, ScheduleTarget, Series, StorageCommand},
+    storage::{
+        CHAINED_SNAPSHOTS_MAX, KeepRule, Retention, RuleChange, ScheduleRule, ScheduleTarget, Series, StorageCommand,
+    },
     time::Timestamp,
     vm::{Phase, Vm},
 };
@@ -208,16 +210,15 @@ pub(crate) async fn findings(app: &App, caller: &Caller) -> Vec<Finding> {
     let finding = |Deletion { text, command }| {
         let remedy =
             format!("if that is a mistake, set the earlier schedule or label again. To delete them at once: {command}");
-        Finding::warning(Check::Other, text, "until then, the earlier rule keeps them", remedy)
+        Finding::warning(Check::Retention, text, "until then, the earlier rule keeps them", remedy)
     };
-    let found = match find(app, caller, Kinds::Both, own).await {
+    match find(app, caller, Kinds::Both, own).await {
         Ok(mut all) => {
             all.retain(|one| one.cost != Some(0) || one.is_crowded);
             described(&all, app.clock.now()).into_iter().map(finding).collect()
         }
-        Err(error) => vec![Finding::unknown(Check::Other, error.to_string())],
-    };
-    found.into_iter().map(|finding: Finding| finding.about("retention")).collect()
+        Err(error) => vec![Finding::unknown(Check::Retention, error.to_string())],
+    }
 }
 
 /// Lets the smaller rules take effect now.

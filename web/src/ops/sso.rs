@@ -189,7 +189,7 @@ pub(crate) async fn finding(app: &App) -> Option<Finding> {
     let sso = app.consensus.read(|view| view.sso()).await.ok()?;
     let provider = sso.provider.as_ref()?;
     let warning = |seen: String, remedy: &str| {
-        Finding::warning(Check::Other, seen, "people cannot sign in; sessions and tokens still work", remedy)
+        Finding::warning(Check::Sso, seen, "people cannot sign in; sessions and tokens still work", remedy)
     };
     let finding = match tokio::time::timeout(DOCTOR_WITHIN, Connection::to(provider)).await {
         Err(_) => warning(format!("{} does not answer within 2 s", provider.issuer), "start the provider"),
@@ -199,8 +199,8 @@ pub(crate) async fn finding(app: &App) -> Option<Finding> {
             None if sso.rules.is_empty() => {
                 warning("no group has a rule".to_owned(), "waifuctl cluster sso map GROUP --role admin")
             }
-            None => Finding::well(Check::Other, format!("{} answers", provider.issuer)),
+            None => Finding::well(Check::Sso, format!("{} answers", provider.issuer)),
         },
     };
-    Some(finding.about("sso"))
+    Some(finding)
 }

@@ -169,30 +169,44 @@ async fn examine(app: &App, caller: &Caller, record: &Node) -> Result<Vec<Findin
     Ok(findings)
 }
 
-fn periodic_work(app: &App) -> impl Iterator<Item = Finding> {
+fn periodic_work(app: &App) -> Vec<Finding> {
     let all = app.periodic.last_rounds();
     let mut found = Vec::new();
     for (name, last) in &all {
         let Some(error) = &last.error else { continue };
         found.push(if last.failures < WARN_AT_FAILURES {
-            Finding::well(Check::Other, format!("{name} failed, and is tried again: {error}"))
+            Finding::well(Check::PeriodicWork, format!("{name} failed, and is tried again: {error}"))
         } else {
             let seen = format!("{name} failed {} times in a row: {error}", last.failures);
-            Finding::warning(Check::Other, seen, "this work is not done", "remove the cause; the node tries again")
+            Finding::warning(
+                Check::PeriodicWork,
+                seen,
+                "this work is not done",
+                "remove the cause; the node tries again",
+            )
         });
     }
     if found.is_empty() && !all.is_empty() {
-        found.push(Finding::well(Check::Other, "every kind succeeded in its last round"));
+        found.push(Finding::well(Check::PeriodicWork, "every kind succeeded in its last round"));
     }
-    found.into_iter().map(|finding| finding.about("periodic work"))
+    found
 }
 
 /// Only administrators may list the domains of other programs. A scope gets only the checks that never name a VM.
 fn may_see(caller: &Caller, finding: &Finding) -> bool {
     if !caller.scope.is_whole() {
-        return !matches!(finding.check, Check::Other | Check::Dns);
+        return matches!(
+            finding.check,
+            Check::Clock
+                | Check::Disk
+                | Check::Libvirt
+                | Check::Kvm
+                | Check::Routes
+                | Check::Certificates
+                | Check::Redis
+        );
     }
-    caller.role == Role::Admin || finding.topic.as_deref() != Some("domains")
+    caller.role == Role::Admin || finding.check != Check::Domains
 }
 
 #[cfg(test)]

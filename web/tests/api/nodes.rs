@@ -141,7 +141,7 @@ async fn doctor_findings_are_available_through_any_node() {
               "verdict": "wrong"
             },
             {
-              "check": "other",
+              "check": "disks",
               "seen": "VM payroll has all its disks",
               "topic": "disks",
               "verdict": "well"

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use waifud_api::{
     backup::{BackupEntry, BackupFileQuery},
-    doctor::Finding,
+    doctor::{Check, Finding},
 };
 use waifud_backup::{BackupError, Repositories};
 use waifud_common::{
@@ -60,13 +60,12 @@ impl NodeBackups {
 
 #[async_trait]
 impl Probe for NodeBackups {
-    fn topic(&self) -> &'static str {
-        "backup schedules"
+    fn check(&self) -> Check {
+        Check::BackupSchedules
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let finding = self.started.get().and_then(|backups| backups.pace.finding(SystemClock.now()));
-        finding.into_iter().map(|finding| finding.about(self.topic())).collect()
+        Vec::from_iter(self.started.get().and_then(|backups| backups.pace.finding(SystemClock.now())))
     }
 }
 

@@ -50,8 +50,8 @@ pub(crate) struct DomainsProbe(pub(crate) NodeStorage);
 
 #[async_trait]
 impl Probe for DomainsProbe {
-    fn topic(&self) -> &'static str {
-        "domains"
+    fn check(&self) -> Check {
+        Check::Domains
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -73,6 +73,6 @@ impl Probe for DomainsProbe {
         let seen = format!(
             "libvirt also has {shown}{more}, which waifud leaves alone; waifuctl import libvirt takes over domains"
         );
-        vec![Finding::well(Check::Other, seen).about(self.topic())]
+        vec![Finding::well(Check::Domains, seen)]
     }
 }

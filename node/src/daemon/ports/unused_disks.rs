@@ -144,14 +144,14 @@ impl UnusedDisks {
 fn judge(disks: &[(DiskFile, Owner)]) -> Finding {
     let unused = unused(disks);
     if unused.is_empty() {
-        return Finding::well(Check::Other, "every VM disk here is used by a VM of this node");
+        return Finding::well(Check::Disks, "every VM disk here is used by a VM of this node");
     }
     let total: ByteSize = unused.iter().map(|(_, size)| *size).sum();
     let shown: Vec<_> = unused.iter().take(SHOWN).map(|(disk, _)| disk.as_str()).collect();
     let more = unused.len().saturating_sub(SHOWN);
     let more = if more == 0 { String::new() } else { format!(", and {more} more") };
     Finding::warning(
-        Check::Other,
+        Check::Disks,
         match unused.len() {
             1 => format!("1 disk that no VM of this node uses takes {total}: {}", shown.join(", ")),
             count => format!("{count} disks that no VM of this node uses take {total}: {}{more}", shown.join(", ")),
@@ -176,7 +176,7 @@ fn remains(pool: &PoolName, disks: &[(DiskFile, Owner)]) -> Option<Finding> {
     let all = Vec::from_iter(disks.iter().filter(|(disk, _)| disk.pool == *pool).map(line).collect::<BTreeSet<_>>());
     (!all.is_empty()).then(|| {
         Finding::warning(
-            Check::Other,
+            Check::Disks,
             format!("this node still has in the shared pool {pool}: {}", all.join(", ")),
             "it cannot use them any more once it leaves that pool",
             "unless it is the node that keeps the pool, move or delete them first (storage.md)",
@@ -186,8 +186,8 @@ fn remains(pool: &PoolName, disks: &[(DiskFile, Owner)]) -> Option<Finding> {
 
 #[async_trait]
 impl Probe for UnusedDisks {
-    fn topic(&self) -> &'static str {
-        "disks"
+    fn check(&self) -> Check {
+        Check::Disks
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -198,8 +198,7 @@ impl Probe for UnusedDisks {
                 pools.iter().filter(|pool| pool.is_shared).filter_map(|pool| remains(&pool.settings.name, &disks));
             Ok::<_, Box<dyn Error + Send + Sync>>(shared.chain([judge(&disks)]).collect())
         };
-        let found = look.await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, error.to_string())]);
-        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+        look.await.unwrap_or_else(|error| vec![Finding::unknown(Check::Disks, error.to_string())])
     }
 }
 

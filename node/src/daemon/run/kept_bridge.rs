@@ -22,13 +22,13 @@ struct KeptBridge(String);
 
 #[async_trait]
 impl Probe for KeptBridge {
-    fn topic(&self) -> &'static str {
-        "guest network"
+    fn check(&self) -> Check {
+        Check::GuestNetwork
     }
 
     async fn findings(&self) -> Vec<Finding> {
         let means = "the old bridge stays in use, and the guests' network works as before";
         let remedy = "stop all VMs of this node, then: systemctl restart waifud. Or change the setting back";
-        vec![Finding::warning(Check::Other, self.0.clone(), means, remedy).about(self.topic())]
+        vec![Finding::warning(Check::GuestNetwork, self.0.clone(), means, remedy)]
     }
 }

@@ -13,23 +13,23 @@ pub(super) struct NetworkProbe(pub(super) Arc<LibvirtNetwork>);
 
 #[async_trait]
 impl Probe for NetworkProbe {
-    fn topic(&self) -> &'static str {
-        "guest network"
+    fn check(&self) -> Check {
+        Check::GuestNetwork
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let own = judge(&self.0.problems()).about(self.topic());
+        let own = judge(&self.0.problems());
         let others = judge_others(self.0.other_firewalls().await);
-        [own].into_iter().chain(others.into_iter().map(|finding| finding.about("firewall"))).collect()
+        [own].into_iter().chain(others).collect()
     }
 }
 
 fn judge(problems: &[String]) -> Finding {
     if problems.is_empty() {
-        return Finding::well(Check::Other, "bridge, packet filters, DHCP and DNS are as waifud set them up");
+        return Finding::well(Check::GuestNetwork, "bridge, packet filters, DHCP and DNS are as waifud set them up");
     }
     let means = "VMs here may have no network or address, or reach networks that they must not";
-    Finding::wrong(Check::Other, problems.join("; "), means, "systemctl restart libvirtd; VMs run on")
+    Finding::wrong(Check::GuestNetwork, problems.join("; "), means, "systemctl restart libvirtd; VMs run on")
 }
 
 fn judge_others(found: Result<Vec<OtherFirewall>, NetworkError>) -> Vec<Finding> {
@@ -37,19 +37,19 @@ fn judge_others(found: Result<Vec<OtherFirewall>, NetworkError>) -> Vec<Finding>
         if is_examined {
             let seen = format!("{name} drops packets by default and has no rule for VMs");
             let means = "VMs here may get no address or metadata, or not reach other machines";
-            Finding::warning(Check::Other, seen, means, remedy)
+            Finding::warning(Check::Firewall, seen, means, remedy)
         } else {
             let seen =
                 format!("waifud cannot read the rules of {name}; if VMs here do not reach other machines: {remedy}");
-            Finding::unknown(Check::Other, seen)
+            Finding::unknown(Check::Firewall, seen)
         }
     };
     match found {
         Ok(others) if others.is_empty() => {
-            vec![Finding::well(Check::Other, "no packet filter of another program drops packets of VMs by default")]
+            vec![Finding::well(Check::Firewall, "no packet filter of another program drops packets of VMs by default")]
         }
         Ok(others) => others.into_iter().map(one).collect(),
-        Err(error) => vec![Finding::unknown(Check::Other, chain(&error))],
+        Err(error) => vec![Finding::unknown(Check::Firewall, chain(&error))],
     }
 }
 

@@ -25,13 +25,12 @@ fn listens(Socket { address, protocol, port }: &Socket) -> String {
 
 #[async_trait]
 impl Probe for Service {
-    fn topic(&self) -> &'static str {
-        "forwards"
+    fn check(&self) -> Check {
+        Check::Forwards
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let found = self.examine().await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, chain(&*error))]);
-        found.into_iter().map(|finding| finding.about(self.topic())).collect()
+        self.examine().await.unwrap_or_else(|error| vec![Finding::unknown(Check::Forwards, chain(&*error))])
     }
 }
 
@@ -49,7 +48,7 @@ impl Service {
             let seen = format!("a program of this host {}, which is forwarded", listens(&socket));
             let remedy = "give the program or the forward another port; ss -lntup names the program";
             found.push(Finding::warning(
-                Check::Other,
+                Check::Forwards,
                 seen,
                 "clients reach that program there, and not the VM",
                 remedy,
@@ -69,7 +68,12 @@ impl Service {
                 let through = if ports.is_empty() { String::new() } else { format!(" through {}", ports.join(" or ")) };
                 let seen = format!("{interface} has no link into the network of {at}{through}");
                 let remedy = "check the cable, and the port of the switch";
-                found.push(Finding::warning(Check::Other, seen, "this host cannot hold that floating address", remedy));
+                found.push(Finding::warning(
+                    Check::Forwards,
+                    seen,
+                    "this host cannot hold that floating address",
+                    remedy,
+                ));
             }
         }
         for (at, seen) in strangers(&host, &asked).await? {
@@ -79,18 +83,18 @@ impl Service {
                 "no host takes the floating address, so its forwards do not work"
             };
             let remedy = "give that machine another address, and take this one out of the router's DHCP range";
-            found.push(Finding::wrong(Check::Other, seen, means, remedy));
+            found.push(Finding::wrong(Check::Forwards, seen, means, remedy));
         }
         // One host is enough to say it.
         if forwards.hosts.iter().find(|(id, _)| observed.alive(*id).is_some()).is_some_and(|(id, _)| *id == self.me) {
             for at in floating.iter().filter(|at| !holders.contains_key(at)) {
                 let seen = format!("no live host can hold the floating address {at}");
                 let remedy = "start a host in that network, or check its cable and address; for the cluster's address, also [api] listen";
-                found.push(Finding::wrong(Check::Other, seen, "nothing answers there", remedy));
+                found.push(Finding::wrong(Check::Forwards, seen, "nothing answers there", remedy));
             }
         }
         if found.is_empty() {
-            found.push(Finding::well(Check::Other, "nothing else uses the ports and the addresses of the forwards"));
+            found.push(Finding::well(Check::Forwards, "nothing else uses the ports and the addresses of the forwards"));
         }
         Ok(found)
     }

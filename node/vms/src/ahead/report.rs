@@ -135,8 +135,8 @@ pub struct NotesProbe(pub Arc<Notes>);
 
 #[async_trait]
 impl Probe for NotesProbe {
-    fn topic(&self) -> &'static str {
-        "older state"
+    fn check(&self) -> Check {
+        Check::OlderState
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -144,14 +144,14 @@ impl Probe for NotesProbe {
         let (mut found, left) = match self.0.consensus.read(move |view| Ok((this.find(view)?, this.left(view)?))).await
         {
             Ok(found) => found,
-            Err(error) => return vec![Finding::unknown(Check::Other, error.to_string()).about(self.topic())],
+            Err(error) => return vec![Finding::unknown(Check::OlderState, error.to_string())],
         };
         found.retain(|(ahead, _)| ahead.lead == Lead::Disks && self.0.is_current());
         let left = (!left.is_empty() && self.0.is_current()).then(|| {
             let what =
                 format!("the cluster's state has these VMs here, but they have moved away since: {}", left.join(", "));
             let remedy = "waifuctl adopt, while their nodes are on; delete again those that you had deleted";
-            Finding::warning(Check::Other, what, "this node does not start them", remedy).about(self.topic())
+            Finding::warning(Check::OlderState, what, "this node does not start them", remedy)
         });
         if found.is_empty() {
             return Vec::from_iter(left);
@@ -162,11 +162,11 @@ impl Probe for NotesProbe {
         let mut lines: Vec<_> = found.iter().take(SHOWN).map(line).collect();
         lines.extend((found.len() > SHOWN).then(|| format!("and {} more", found.len() - SHOWN)));
         let finding = Finding::warning(
-            Check::Other,
+            Check::OlderState,
             format!("this node has more of these VMs than the cluster's state records: {}", lines.join("; ")),
             "the guests keep their disks, but the disks cannot be changed, and VMs without a record take no commands",
             "waifuctl adopt",
         );
-        left.into_iter().chain([finding.about(self.topic())]).collect()
+        left.into_iter().chain([finding]).collect()
     }
 }

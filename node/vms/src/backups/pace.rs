@@ -52,7 +52,7 @@ impl Pace {
         let minutes = time(runs).as_secs().div_ceil(60);
         let more = if late.len() > 1 { format!("; {} schedules are late", late.len()) } else { String::new() };
         Some(Finding::warning(
-            Check::Other,
+            Check::BackupSchedules,
             format!("a backup of {name} to {target} has taken {minutes} minutes, and one is due every {every}{more}"),
             "some are left out, so a restore may lose more than that interval. The first backup takes longest",
             "if this lasts, choose a longer interval, or raise the target's --rate (backup.md)",

@@ -80,12 +80,9 @@ pub(super) fn missing(missing: &Missing) -> Problem {
             Problem::new(ProblemCode::NoSuchTemplate, detail)
                 .with_remedy("waifuctl template catalog, or add an image with --file or --url")
         }
-        // No other code fits. Clients take the exit status of this one from the HTTP status.
-        Missing::Task(id) => Problem {
-            status: 404,
-            title: "There is no such task".to_owned(),
-            ..Problem::new(ProblemCode::Other, format!("no task {id} is running")).with_remedy("waifuctl task list")
-        },
+        Missing::Task(id) => {
+            Problem::new(ProblemCode::NoSuchTask, format!("no task {id} is running")).with_remedy("waifuctl task list")
+        }
         Missing::Peer { name, similar } => {
             Problem::new(ProblemCode::NoSuchPeer, format!("no peer \"{name}\"{}", meant(similar.as_ref())))
                 .with_remedy("waifuctl net peer list")

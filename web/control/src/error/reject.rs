@@ -273,11 +273,9 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
         }
         Reject::NoSuchPeer(_) | Reject::PeerTaken { .. } | Reject::NoPeerAddress => peers(reject),
         Reject::ForwardTaken { .. } | Reject::NoSuchForward(_) | Reject::BeyondToken(_) => forwards(reject),
-        Reject::NoSuchRule(_) => Problem {
-            status: 404,
-            title: "There is no such rule".to_owned(),
-            ..Problem::new(ProblemCode::Other, reject.to_string()).with_remedy("waifuctl net rule list")
-        },
+        Reject::NoSuchRule(_) => {
+            Problem::new(ProblemCode::NoSuchRule, reject.to_string()).with_remedy("waifuctl net rule list")
+        }
         // `words` handles the other rejects. One that neither function handles is shown in the state machine's own
         // words.
         other => Problem::new(ProblemCode::Invalid, other.to_string()),
@@ -291,11 +289,7 @@ fn forwards(reject: &Reject) -> Problem {
             true => "take another port or address, or add --replace; waifuctl net forward list shows where it leads now",
             false => "take another port or address, or delete that forward; waifuctl net forward list shows those that you may see",
         }),
-        Reject::NoSuchForward(_) => Problem {
-            status: 404,
-            title: "There is no such forward".to_owned(),
-            ..problem(ProblemCode::Other).with_remedy("waifuctl net forward list")
-        },
+        Reject::NoSuchForward(_) => problem(ProblemCode::NoSuchForward).with_remedy("waifuctl net forward list"),
         _ => problem(ProblemCode::NotAllowed).with_remedy("ask an administrator, or use a token without a scope"),
     }
 }

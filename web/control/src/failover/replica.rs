@@ -24,7 +24,7 @@ pub(super) fn finding(vm: &Vm, is_silenced: bool) -> Option<Finding> {
     let name = &vm.name;
     if is_silenced {
         let Diagnosis { seen, remedy } = silenced(vm);
-        return Some(Finding::wrong(Check::Other, seen, "it runs, but nobody reaches it", remedy));
+        return Some(Finding::wrong(Check::Failover, seen, "it runs, but nobody reaches it", remedy));
     }
     let Standing::Ended(why) = &vm.moves.lease.as_ref()?.standing else { return None };
     let remedy = match vm.moves.replica {
@@ -32,7 +32,7 @@ pub(super) fn finding(vm: &Vm, is_silenced: bool) -> Option<Finding> {
         None => format!("waifuctl replicate {name}"),
     };
     Some(Finding::warning(
-        Check::Other,
+        Check::Failover,
         format!("{name} is not protected: {why}"),
         "if this node is lost, it stays down",
         remedy,

@@ -191,14 +191,14 @@ pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Findin
         let remedy = problem.remedy.unwrap_or_else(|| {
             format!("bring its node back, or remove the cause and run: waifuctl failover {}", vm.name)
         });
-        found.push(Finding::warning(Check::Other, seen, "it stays on that node, and is tried again", remedy));
+        found.push(Finding::warning(Check::Failover, seen, "it stays on that node, and is tried again", remedy));
     }
     for (id, _) in control.failovers.given_leases().into_iter().filter(|(_, given)| !given.is_over) {
         let vm = control.consensus.read(move |view| view.vm(id)).await?;
         let Some(Vm { name, .. }) = vm.filter(|vm| observed.alive(vm.node).is_none()) else { continue };
         let seen = format!("the node of {name} is silent, and may still return");
         let means = "it fails over within a minute, or ten minutes after waifud has started here";
-        found.push(Finding::warning(Check::Other, seen, means, format!("wait, or: waifuctl failover {name}")));
+        found.push(Finding::warning(Check::Failover, seen, means, format!("wait, or: waifuctl failover {name}")));
     }
     let mut own: Vec<_> =
         own.iter().filter(|vm| !vm.spec.failover.is_manual() && vm.desired != Desired::Stopped).collect();
@@ -219,7 +219,7 @@ pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Findin
             Err(error) => {
                 let seen = format!("{} has no node to fail over to: {error}", vm.name);
                 found.push(Finding::warning(
-                    Check::Other,
+                    Check::Failover,
                     seen,
                     means,
                     "bring a node back, make room on one, or add one",
@@ -230,11 +230,13 @@ pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Findin
     if !own.is_empty() && control.consensus.status().borrow().voters.len() < NODES_MIN {
         let seen = "fewer than three nodes vote";
         let remedy = "a small machine can be the third: waifud join --witness";
-        found.push(Finding::warning(Check::Other, seen, "if the one that votes is lost, no VM fails over", remedy));
+        found.push(Finding::warning(Check::Failover, seen, "if the one that votes is lost, no VM fails over", remedy));
     }
     if !own.is_empty() && found.len() == before {
-        found
-            .push(Finding::well(Check::Other, "the other nodes have room for this node's VMs with automatic failover"));
+        found.push(Finding::well(
+            Check::Failover,
+            "the other nodes have room for this node's VMs with automatic failover",
+        ));
     }
-    Ok(found.into_iter().map(|finding| finding.about("failover")).collect())
+    Ok(found)
 }

@@ -209,7 +209,7 @@ pub fn finding(vm: &Vm, here: &NodeName, is_evacuated: bool) -> Option<Finding> 
         _ => (format!("{name} does not leave this node: {why}"), format!("evacuate {here}")),
     };
     Some(Finding::warning(
-        Check::Other,
+        Check::Placement,
         seen,
         "it stays on this node",
         format!("remove the cause, then: waifuctl node {again}"),

@@ -216,9 +216,13 @@ fn live_obstacles(control: &Control, vm: &Vm, survey: &Survey) -> Vec<Obstacle> 
         .flat_map(|details| details.changes)
         .map(|change| change.field)
         .collect();
-    let pending = (!pending.is_empty()).then(|| Obstacle { why: format!("changes are pending until its next start: {}", pending.join(", ")), remedy: format!("waifuctl reboot {}", vm.name) });
+    let pending = (!pending.is_empty()).then(|| Obstacle {
+        why: format!("changes are pending until its next start: {}", pending.join(", ")),
+        remedy: format!("waifuctl reboot {}", vm.name),
+    });
     let all = survey.live_obstacles.iter().cloned().chain(pending);
-    all.map(|Obstacle { why, remedy }| Obstacle { why, remedy: format!("{remedy}, or move it with --restart") }).collect()
+    all.map(|Obstacle { why, remedy }| Obstacle { why, remedy: format!("{remedy}, or move it with --restart") })
+        .collect()
 }
 
 pub fn described(control: &Control, vm: &Vm, migration: &Migration, reason: String, survey: &Survey) -> MigrationPlan {

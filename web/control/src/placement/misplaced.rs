@@ -26,10 +26,7 @@ pub async fn findings(control: &Control, here: &Node, scope: &Scope) -> Vec<Find
     if !scope.is_whole() {
         return Vec::new();
     }
-    let found =
-        examine(control, here).await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, chain(&error))]);
-    let about = |finding: Finding| if finding.topic.is_some() { finding } else { finding.about("placement") };
-    found.into_iter().map(about).collect()
+    examine(control, here).await.unwrap_or_else(|error| vec![Finding::unknown(Check::Placement, chain(&error))])
 }
 
 async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, ControlError> {
@@ -52,15 +49,13 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
     found.extend(crate::failover::findings(control, &vms).await?);
     for warning in super::room::overpromised(control).await?.into_iter().filter_map(|(_, warning)| warning) {
         let means = "when it is full, its VMs are paused";
-        found.push(
-            Finding::warning(Check::Other, warning, means, "enlarge it, or move or delete disks").about("overcommit"),
-        );
+        found.push(Finding::warning(Check::Overcommit, warning, means, "enlarge it, or move or delete disks"));
     }
     let zone = control.consensus.read(|view| view.settings()).await?.time_zone;
     if !zone.is_none() && waifud_common::clock::zones().get(&zone.to_string()).is_err() {
         let seen = format!("this machine lacks the cluster's time zone, {zone}");
         let means = "its schedules run in UTC, and those with a time of day delete nothing";
-        found.push(Finding::warning(Check::Other, seen, means, "install or upgrade tzdata").about("time zone"));
+        found.push(Finding::warning(Check::TimeZone, seen, means, "install or upgrade tzdata"));
     }
     found.extend(lesser_cpu(&all, here));
     let mut groups: BTreeMap<_, Vec<&Vm>> = BTreeMap::new();
@@ -83,7 +78,7 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
                 let members = members.join(", ");
                 let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
                 found.push(Finding::warning(
-                    Check::Other,
+                    Check::Placement,
                     format!("{members} have the label {group} and share this node, although {node} could take {name}"),
                     "they all stop if this node does",
                     format!("waifuctl migrate {name} --to {node}; or accept it: {}", accept.join(" && ")),
@@ -94,7 +89,7 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
     }
     if found.is_empty() && vms.iter().any(|vm| !vm.spec.spread.is_empty() || !is_blank(&vm.spec.node_labels)) {
         found.push(Finding::well(
-            Check::Other,
+            Check::Placement,
             "this node has the labels that its VMs need, and no group shares it without need",
         ));
     }
@@ -119,7 +114,7 @@ fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
     let name = &vm.name;
     let label = vm.spec.node_labels.missing_in(&here.labels)?;
     Some(Finding::warning(
-        Check::Other,
+        Check::Placement,
         format!("{name} needs a node with the label {label}, which this one lacks"),
         "it stays here, but can only be moved to or restored on a node with that label",
         format!(
@@ -144,16 +139,13 @@ fn lesser_cpu(all: &[VmBrief], here: &Node) -> Option<Finding> {
     let more = if others.is_empty() { "has".to_owned() } else { format!("and {} more have", others.len()) };
     let seen = format!("the CPU of {} lacks {}, which {first} {more}", here.name, Vec::from_iter(missing).join(", "));
     let remedy = format!("give each what all nodes have: waifuctl set {first} --upgrade-hardware, and reboot it");
-    Some(Finding::warning(Check::Other, seen, "such VMs cannot move here live", remedy).about("cpu"))
+    Some(Finding::warning(Check::Cpu, seen, "such VMs cannot move here live", remedy))
 }
 
 fn is_emulated(control: &Control, vm: &Vm) -> Option<Finding> {
     control.reconciler.details(vm.id)?.changes.iter().find(|change| change.field == ACCEL)?;
     let seen = format!("{} is emulated, because it started while this node had no KVM", vm.name);
-    Some(
-        Finding::warning(Check::Kvm, seen, "it runs many times slower", format!("waifuctl reboot {}", vm.name))
-            .about("kvm"),
-    )
+    Some(Finding::warning(Check::Kvm, seen, "it runs many times slower", format!("waifuctl reboot {}", vm.name)))
 }
 
 fn lacks_own_label(vm: &Vm) -> Option<Finding> {
@@ -161,7 +153,7 @@ fn lacks_own_label(vm: &Vm) -> Option<Finding> {
     let key = &vm.spec.spread;
     (!key.is_empty() && vm.spec.labels.get(key).is_none()).then(|| {
         Finding::warning(
-            Check::Other,
+            Check::Placement,
             format!("{name} has the setting spread={key}, but no label {key}"),
             "it is kept apart from no other VM",
             format!("waifuctl label {name} {key}=VALUE, or waifuctl set {name} --spread ''"),
@@ -187,5 +179,5 @@ fn replica_finding(control: &Control, vm: &Vm) -> Option<Finding> {
         None => (String::new(), "wait for the round or the job that waifuctl task list shows".to_owned()),
     };
     let seen = format!("the replica of {name} on {} {seen}{why}", replica.node);
-    Some(Finding::warning(Check::Other, seen, effect, remedy).about("replicas"))
+    Some(Finding::warning(Check::Replicas, seen, effect, remedy))
 }

@@ -47,7 +47,7 @@ use std::{fmt, net::SocketAddr};
 pub use storage::{Diagnosis, PoolReadings, StorageError};
 use waifud_api::{
     disk::HostDisk,
-    doctor::Finding,
+    doctor::{Check, Finding},
     vm::{LastError, PendingChange},
 };
 pub use waifud_common::clock::Clock;
@@ -180,8 +180,8 @@ pub struct AcknowledgedWarning {
 /// A part of the daemon that can examine itself.
 #[async_trait]
 pub trait Probe: Send + Sync + fmt::Debug {
-    /// The topic under which the doctor lists its findings, for example `mesh`.
-    fn topic(&self) -> &'static str;
+    /// The check under which the doctor reports that this probe did not answer in time.
+    fn check(&self) -> Check;
 
     /// Its findings, good ones included. Must not change anything.
     async fn findings(&self) -> Vec<Finding>;

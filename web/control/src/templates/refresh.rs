@@ -50,18 +50,23 @@ pub async fn findings(control: &Control) -> Vec<Finding> {
         && let Err(error) = catalog::entries(control).await
     {
         let means = "this node cannot add or refresh templates from the catalog";
-        found.push(Finding::warning(Check::Other, error.to_string(), means, "correct the file; it needs no restart"));
+        found.push(Finding::warning(
+            Check::Templates,
+            error.to_string(),
+            means,
+            "correct the file; it needs no restart",
+        ));
     }
     found.extend(control.upstreams.failures.lock().iter().map(|(name, why)| {
         let remedy = format!("waifuctl template refresh {name}, or waifuctl template set {name} --auto-refresh no");
         Finding::warning(
-            Check::Other,
+            Check::Templates,
             format!("could not refresh {name}: {why}"),
             "new VMs may get an outdated image",
             remedy,
         )
     }));
-    found.into_iter().map(|finding| finding.about("templates")).collect()
+    found
 }
 
 async fn add_changed(

@@ -69,7 +69,7 @@ function ofChecks(reports) {
       (f) => f.check !== "quorum" && (f.topic !== "backup coverage" || /--cluster|target add/.test(f.remedy ?? "")),
     );
     for (const check of own.filter((f) => ["warning", "wrong"].includes(f.verdict) && !f.acknowledged)) {
-      const key = `${check.check} ${check.seen}`;
+      const key = `${check.topic ?? check.check} ${check.seen}`;
       groups.set(key, { check, nodes: [...(groups.get(key)?.nodes ?? []), node] });
     }
   }

@@ -17,9 +17,7 @@ use waifud_model::{
 const NAMED: usize = 8;
 
 pub(crate) async fn collect(app: &App, scope: &Scope) -> Vec<Finding> {
-    let found =
-        examine(app, scope).await.unwrap_or_else(|failure| vec![Finding::unknown(Check::Other, failure.to_string())]);
-    found.into_iter().map(|finding| if finding.topic.is_some() { finding } else { finding.about("backups") }).collect()
+    examine(app, scope).await.unwrap_or_else(|failure| vec![Finding::unknown(Check::Backups, failure.to_string())])
 }
 
 async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
@@ -59,8 +57,8 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         let room = if reached == Some(Ok(())) { app.backup_targets.room(target).await } else { None };
         let name = &target.name;
         found.push(match reached {
-            Some(Ok(())) => Finding::well(Check::Other, format!("the target {name} answers")),
-            None => Finding::unknown(Check::Other, format!("the target {name} has not answered yet")),
+            Some(Ok(())) => Finding::well(Check::Backups, format!("the target {name} answers")),
+            None => Finding::unknown(Check::Backups, format!("the target {name} has not answered yet")),
             Some(Err(why)) => warning(
                 format!("this node cannot use the target {name}: {why}"),
                 "it can neither back its VMs up there, nor restore from there",
@@ -100,14 +98,18 @@ async fn without_target(app: &App) -> Result<Vec<Finding>, Failure> {
     vms.retain(|vm| vm.phase == Phase::Live && vm.expiry.is_none());
     let found = listed(vms.iter().map(|vm| vm.name.to_string())).map(|names| {
         let means = "it cannot be restored after a loss, and the cluster has no backup target";
-        warning(format!("no backup: {names}"), means, "waifuctl backup target add NAME LOCATION")
-            .about("backup coverage")
+        Finding::warning(
+            Check::BackupCoverage,
+            format!("no backup: {names}"),
+            means,
+            "waifuctl backup target add NAME LOCATION",
+        )
     });
     Ok(Vec::from_iter(found))
 }
 
 fn warning(seen: String, means: &str, remedy: impl Into<String>) -> Finding {
-    Finding::warning(Check::Other, seen, means, remedy)
+    Finding::warning(Check::Backups, seen, means, remedy)
 }
 
 fn listed(names: impl Iterator<Item = String>) -> Option<String> {
@@ -120,6 +122,7 @@ fn name(status: &BackupStatus) -> String {
     status.vm.as_ref().map_or_else(|| "the cluster's state".to_owned(), ToString::to_string)
 }
 
+/// The panel has its own view of these.
 fn coverage(all: &[BackupStatus], targets: &[Target]) -> Vec<Finding> {
     let with = |state: Coverage| listed(all.iter().filter(|status| status.state == state.as_str()).map(name));
     let mut found = Vec::new();
@@ -132,20 +135,36 @@ fn coverage(all: &[BackupStatus], targets: &[Target]) -> Vec<Finding> {
         } else {
             "all targets are read-only: waifuctl backup target add NAME LOCATION".to_owned()
         };
-        found.push(warning(format!("no backup: {names}"), "it cannot be restored after a loss", remedy));
+        found.push(Finding::warning(
+            Check::BackupCoverage,
+            format!("no backup: {names}"),
+            "it cannot be restored after a loss",
+            remedy,
+        ));
     }
     if let Some(names) = with(Coverage::Overdue) {
         let means = "a restore would lose what has changed since the last one";
-        found.push(warning(format!("no recent backup: {names}"), means, "waifuctl backup status"));
+        found.push(Finding::warning(
+            Check::BackupCoverage,
+            format!("no recent backup: {names}"),
+            means,
+            "waifuctl backup status",
+        ));
     }
     if let Some(names) = with(Coverage::Unproven) {
         let seen = format!("no backup was verified in the last two weeks: {names}");
-        found.push(warning(seen, "damage in the target would go unnoticed", "waifuctl backup verify VM"));
+        found.push(Finding::warning(
+            Check::BackupCoverage,
+            seen,
+            "damage in the target would go unnoticed",
+            "waifuctl backup verify VM",
+        ));
     }
     let devices = |status: &BackupStatus| Vec::from_iter(status.left_out.iter().map(ToString::to_string)).join(",");
     let partial = all.iter().filter(|status| status.newest.is_some() && !status.left_out.is_empty());
     if let Some(names) = listed(partial.map(|status| format!("{} ({})", name(status), devices(status)))) {
-        found.push(warning(
+        found.push(Finding::warning(
+            Check::BackupCoverage,
             format!("backups leave out disks or directories of the host: {names}"),
             "a restore does not bring their data back",
             "save that data in another way, then: waifuctl set VM --backup-without DEVICE,…",
@@ -155,14 +174,14 @@ fn coverage(all: &[BackupStatus], targets: &[Target]) -> Vec<Finding> {
         && let Some(names) = listed(all.iter().filter(|status| status.failure.is_some()).map(name))
     {
         let seen = format!("the last backup failed: {names} ({why})");
-        found.push(warning(
+        found.push(Finding::warning(
+            Check::BackupCoverage,
             seen,
             "if a schedule asked for it, it is tried again at least every hour",
             "waifuctl backup status",
         ));
     }
-    // The panel has its own view of these.
-    found.into_iter().map(|finding| finding.about("backup coverage")).collect()
+    found
 }
 
 fn of_target(BackupTarget { name, sheet_confirmed, problem, deleting, .. }: &BackupTarget) -> Vec<Finding> {
@@ -191,13 +210,13 @@ async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     };
     let vanished = with_damage(|damage| *damage == Damage::Vanished).map(|names| {
         let remedy = "find out who deleted them, and make new backups. Then: waifuctl backup delete --vanished";
-        Finding::wrong(Check::Other, format!("backups have vanished: {names}"), "they cannot be restored", remedy)
+        Finding::wrong(Check::Backups, format!("backups have vanished: {names}"), "they cannot be restored", remedy)
     });
     let differing = with_damage(Damage::differs).map(|names| {
         let seen = format!("backups differ from their disks where no write was reported: {names}");
         let means = "either they lack a write, or a node's storage has changed data and they have the right version";
         Finding::wrong(
-            Check::Other,
+            Check::Backups,
             seen,
             means,
             "check the guest's files and the node's disks; waifuctl backup show ID",
@@ -205,12 +224,15 @@ async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     });
     let damaged = with_damage(Damage::is_broken).map(|names| {
         let means = "they cannot be restored completely, and others may share the damaged data";
-        Finding::wrong(Check::Other, format!("damaged backups: {names}"), means, "waifuctl backup show ID")
+        Finding::wrong(Check::Backups, format!("damaged backups: {names}"), means, "waifuctl backup show ID")
     });
     let all = view::backup_status::all(app, scope).await?;
     let lost =
         listed(all.iter().filter(|status| status.lost.is_some() && status.newest.is_some()).map(name)).map(|names| {
-            Finding::unknown(Check::Other, format!("{names} may be lost; waifuctl backup restore --lost restores them"))
+            Finding::unknown(
+                Check::Backups,
+                format!("{names} may be lost; waifuctl backup restore --lost restores them"),
+            )
         });
     Ok(damaged.into_iter().chain(differing).chain(vanished).chain(lost).collect())
 }

@@ -35,7 +35,8 @@ impl Failovers for NodeStorage {
 
     async fn missing_right(&self, spec: &VmSpec, rights: FenceRights) -> Option<Diagnosis> {
         let pools = &self.0.get()?.jobs.pools;
-        let MissingRight { seen, remedy } = pools.missing_right(|pool| spec.disks().any(|(used, _)| used == pool), rights).await?;
+        let MissingRight { seen, remedy } =
+            pools.missing_right(|pool| spec.disks().any(|(used, _)| used == pool), rights).await?;
         Some(Diagnosis { seen, remedy })
     }
 }
