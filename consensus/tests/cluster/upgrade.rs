@@ -88,7 +88,7 @@ async fn log_of_the_last_release_is_purged_once() {
 #[tokio::test(start_paused = true)]
 async fn log_of_this_version_is_kept_for_new_nodes() {
     let mut cluster = Cluster::simulated().before_upgrade().grown(1).await;
-    writes(&mut cluster, 0..5).await;
+    writes(&cluster, 0..5).await;
     cluster.node(1).propose(raise_level(level::FIFTH)).await.unwrap();
     cluster.kill(1).await;
     cluster.start(1).await;

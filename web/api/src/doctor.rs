@@ -133,6 +133,8 @@ pub enum Check {
     Disks,
     /// Does libvirt have domains of other programs?
     Domains,
+    /// Is a guest emulated although its node has KVM?
+    Emulation,
     /// Can expired VMs be handled?
     Expiry,
     /// Can VMs fail over?
@@ -200,7 +202,7 @@ impl fmt::Display for Check {
             Self::Clock => "clock",
             Self::Disk => "disk",
             Self::Libvirt => "libvirt",
-            Self::Kvm => "kvm",
+            Self::Kvm | Self::Emulation => "kvm",
             Self::Routes => "routes",
             Self::Dns => "dns",
             Self::Certificates => "certificates",

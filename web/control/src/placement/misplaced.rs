@@ -145,7 +145,7 @@ fn lesser_cpu(all: &[VmBrief], here: &Node) -> Option<Finding> {
 fn is_emulated(control: &Control, vm: &Vm) -> Option<Finding> {
     control.reconciler.details(vm.id)?.changes.iter().find(|change| change.field == ACCEL)?;
     let seen = format!("{} is emulated, because it started while this node had no KVM", vm.name);
-    Some(Finding::warning(Check::Kvm, seen, "it runs many times slower", format!("waifuctl reboot {}", vm.name)))
+    Some(Finding::warning(Check::Emulation, seen, "it runs many times slower", format!("waifuctl reboot {}", vm.name)))
 }
 
 fn lacks_own_label(vm: &Vm) -> Option<Finding> {
