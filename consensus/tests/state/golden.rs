@@ -249,7 +249,8 @@ fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes = envelopes().into_iter().map(|envelope| bench.apply(&from_base(envelope)).unwrap());
     let refused = outcomes.filter(Result::is_err).count();
-    expect![""].assert_eq(&format!("{refused} refused, {}", bench.view().digest().unwrap()));
+    expect!["47 refused, f3acf44d1b02f9f66b8b1ea8b19cde6d5ce120b9855d17377e1aac1460f43cfe"]
+        .assert_eq(&format!("{refused} refused, {}", bench.view().digest().unwrap()));
 }
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/4fdd1a4/state");

@@ -273,7 +273,8 @@ async fn closed_ssh_port_is_explained_only_if_it_fails() {
             ended = at_home(format!("{command} db-1 --direct -p {port}")) => ended,
             () = greet => unreachable!(),
         };
-        for advice in [format!("ssh db-1 -p {port} --jump 127.0.0.1"), format!("allow app=db {port} --from 127.0.0.1")]
+        for advice in
+            [format!("ssh db-1 -p {port} --jump 127.0.0.1"), format!("allow 'app=db' {port} --from 127.0.0.1")]
         {
             assert_eq!(ended.err.contains(&advice), greeting.is_empty(), "{command}: {}", ended.err);
         }

@@ -562,10 +562,9 @@ fn cloud_init_json_is_stable() {
     check(
         &CloudInitQuery { rerun: true, dry_run: false },
         expect![[r#"
-        {
-          "rerun": true,
-          "dry_run": false
-        }"#]],
+            {
+              "rerun": true
+            }"#]],
     );
     let saved = CloudInitSaved {
         generation: Generation(3),
