@@ -105,14 +105,15 @@ pub(crate) fn has_same_vms(cluster: &Cluster, release: &Path) -> Result<()> {
     compare_list(cluster, release, ("list.json", &["list"], &["status"]))?;
     let exported = cluster.waifuctl(1, &["export", "--all", "--with-user-data"])?;
     ensure!(exported.status.success(), "{}", String::from_utf8_lossy(&exported.stderr));
-    // Documents name the model `host`, because a new VM without a model gets another one.
     let [exported, released] = [String::from_utf8(exported.stdout)?, text(release, "state/export.yaml")?];
-    let added = if released.contains("cpu_model") { "" } else { "cpu_model: host\n" };
     let placeholder = format!("template: no-template@{}\n", "0".repeat(64));
-    // Exports before 0.5 lack the expiry.
-    let is_known = |line: &&str| !line.starts_with("expires: ") || released.contains(*line);
+    // Documents name hardware that a new VM would not get, and the expiry. Older exports lack those.
+    let is_known = |line: &&str| {
+        let added = ["cpu_model: host", "multiqueue: false", "generation_id: false", "expires: "];
+        !added.iter().any(|start| line.starts_with(start)) || released.contains(*line)
+    };
     let exported: String = exported.split_inclusive('\n').filter(is_known).collect();
-    assert_eq!(exported.replace(added, ""), released.replace(&placeholder, ""));
+    assert_eq!(exported, released.replace(&placeholder, ""));
     Ok(())
 }
 
