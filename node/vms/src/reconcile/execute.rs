@@ -149,9 +149,14 @@ impl Executor {
             (Step::EnsureImage, Some(desired)) => drop(self.images.ensure(image(desired)?).await?),
             (Step::EnsureCd, Some(desired)) => drop((self.cd(desired).await?, self.drivers_cd(desired).await?)),
             (Step::EnsureRoot, Some(desired)) => {
-                let is_here = seen.roots.contains(&desired.vm.disk_life);
+                let vm = &desired.vm;
+                // The disk of an import or a copy exists before its record, and nothing here could create it again.
+                let has_no_source =
+                    vm.spec.image.is_none() && NewDisk::of(vm, &Which::Root(vm.disk_life)).snapshot.is_none();
                 // If there is a domain, the planner has already checked for a missing disk.
-                if !is_here && seen.domain.is_none() && intent.was_used(id, None).await? {
+                if !seen.roots.contains(&vm.disk_life)
+                    && (has_no_source || (seen.domain.is_none() && intent.was_used(id, None).await?))
+                {
                     return Err(StepError::Missing(None));
                 }
                 self.ensure_root(desired).await?;

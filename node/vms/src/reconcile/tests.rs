@@ -394,6 +394,14 @@ async fn missing_root_disk_is_not_replaced_by_an_empty_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn vm_without_a_template_never_gets_an_empty_disk() {
+    let world = World::start();
+    let vm = world.add_with(1, |vm| vm.spec.image = waifud_model::vm::ImageRef::none());
+    world.seen(vm, VmState::Failed, 1).await;
+    assert_eq!(world.volumes.find(vm, 1).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn stale_record_changes_nothing() {
     let world = World::start();
     let vm = world.add_with(1, |vm| vm.generation = Generation(5));

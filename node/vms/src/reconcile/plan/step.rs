@@ -235,7 +235,7 @@ pub(in crate::reconcile) fn missing_disk(name: Option<&DiskName>, path: Option<&
     let place = path.map_or_else(String::new, |path| format!(", {},", path.display()));
     let dir = path.and_then(Path::parent).map_or_else(|| "the VMs' disks".to_owned(), |dir| dir.display().to_string());
     let without = match name {
-        None => "recreate the VM without its data (waifuctl reinit)",
+        None => "restore a backup (waifuctl backup restore), or recreate the VM without its data (waifuctl reinit)",
         Some(_) => "go on without its data (waifuctl disk remove, and waifuctl disk add for an empty one)",
     };
     // Pools on ZFS and Ceph have no path.
