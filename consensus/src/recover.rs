@@ -29,7 +29,7 @@ use crate::{
         types::{Entry, LeaderId, LogId, Logged, Membership, Outcome, Vote},
     },
     snapshot::Snapshots,
-    state::{self, View},
+    state::{self, EventQuery, View},
 };
 use openraft::{
     EntryPayload, LogIdOptionExt as _, RaftLogReader as _, storage::RaftLogStorage as _, vote::RaftLeaderId as _,
@@ -43,6 +43,7 @@ use std::{
 use waifud_model::{
     command::{Actor, Command, Envelope, Origin, RequestKey},
     digest::Blake3,
+    event::Event,
     firewall::Rule,
     forward::Forward,
     ids::{NodeId, VmId},
@@ -101,6 +102,7 @@ pub struct StateCopy {
     pub migrated_from: Option<u32>,
     /// Its history: the [`epoch`] of its term.
     pub history: u64,
+    pub last_event: Option<Event>,
     pub vms: BTreeMap<VmId, VmName>,
     pub tokens: Vec<ApiToken>,
     pub join_tokens: Vec<JoinToken>,
@@ -198,6 +200,7 @@ fn read_copy(db: &Connection, logged: Option<LogId>, migrated_from: Option<u32>)
         term,
         migrated_from,
         history: epoch(term),
+        last_event: view.events(&EventQuery::last(1))?.pop(),
         vms: view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect(),
         tokens: view.api_tokens()?,
         join_tokens: view.join_tokens()?,

@@ -83,9 +83,14 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
         "This discards changes that only other nodes have, and excludes them until you run `waifud rejoin` there.",
     );
     agree(matches, &own)?;
+    let is_upgrade = copy.migrated_from.is_some();
     let kept = node.take_over().await?;
     output::result(&format!("{own} takes over at its next start"));
-    say_next_steps("");
+    if is_upgrade {
+        output::hint(&format!("start it: systemctl start waifud\nthen on each other node: {REJOIN}"));
+    } else {
+        say_next_steps("");
+    }
     say_kept(kept);
     Ok(())
 }
@@ -93,6 +98,9 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
 /// A takeover with a state of 0.3 or older is an upgrade, which must lose nothing. So no other node may still accept changes.
 fn check_migration(node: &Stopped, copy: &StateCopy, survey: &Survey) -> Result<(), String> {
     if let Some(other) = survey.survivors.iter().find(|other| other.quorum && !other.is_older) {
+        if other.lacks_changes && other.history != copy.history {
+            return Err(newer_than(node, survey));
+        }
         return Err(format!("{} already works with this version. To follow it, here: {REJOIN}", other.name));
     }
     let running = names(survey.with_history(copy.history).map(|other| &other.name));
@@ -110,6 +118,16 @@ fn check_migration(node: &Stopped, copy: &StateCopy, survey: &Survey) -> Result<
         ));
     }
     Ok(())
+}
+
+/// For a node whose older copy has changes that the node which took over lacks.
+fn newer_than(node: &Stopped, survey: &Survey) -> String {
+    let (own, others) = (node.name(), names(survey.survivors.iter().map(|other| &other.name)));
+    format!(
+        "{own} has changes that the node which took over lacks\n\
+         to keep them, and give up all changes since that takeover: stop waifud on {others}, and run `waifud recover` here\n\
+         to give them up, here and without --yes: waifud rejoin"
+    )
 }
 
 pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
@@ -132,6 +150,13 @@ pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), 
         return Err(
             format!("nothing was changed: first upgrade waifud on {older}, and then repeat this command").into()
         );
+    }
+    // A node of the same history may only be behind.
+    if had != Some(history) && survey.working(history).is_some_and(|other| other.lacks_changes) {
+        if matches.get_flag("yes") {
+            return Err(format!("nothing was changed: {}", newer_than(&node, &survey)).into());
+        }
+        output::hint(&format!("warning: {}", newer_than(&node, &survey)));
     }
     let followed = names(survey.with_history(history).map(|other| &other.name));
     output::hint(&format!("{own} will follow {followed}, with {}, and no other history.", describe(history)));

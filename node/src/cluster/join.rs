@@ -29,8 +29,8 @@ pub enum JoinError {
     )]
     AlreadyMember(PathBuf),
     #[error(
-        "this node was removed from the cluster; its VMs' disks are still here. To join again: stop waifud, remove {0}, and \
-         repeat this command"
+        "this node was removed from the cluster, or another machine has replaced it; its VMs' disks are still here. It can only join \
+         as a new node, under a name that is free: systemctl stop waifud; mv {0} {0}.removed; waifud join --name NAME TOKEN"
     )]
     WasRemoved(PathBuf),
     #[error("the join token cannot be used")]

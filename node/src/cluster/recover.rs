@@ -198,7 +198,7 @@ impl Stopped {
             &self.cluster,
             self.identity.clone(),
             &self.members,
-            self.replica.history(),
+            self.replica.copy.as_ref().ok(),
             enough,
         )
         .await

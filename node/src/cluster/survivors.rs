@@ -12,9 +12,15 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use waifud_api::{headers, net::NetPeer, paths, token::ApiToken};
+use waifud_api::{
+    event::{Event as ListedEvent, EventsQuery},
+    headers,
+    net::NetPeer,
+    paths,
+    token::ApiToken,
+};
 use waifud_common::causes::chain;
-use waifud_consensus::recover::{epoch, takeovers};
+use waifud_consensus::recover::{StateCopy, epoch, takeovers};
 use waifud_gossip::{
     PeerTable,
     identity::Identity,
@@ -22,6 +28,7 @@ use waifud_gossip::{
 };
 use waifud_model::{
     command::Actor,
+    event::Event,
     ids::{NodeId, TokenId},
     mesh::MeshKey,
     name::NodeName,
@@ -55,6 +62,8 @@ pub struct Survivor {
     pub quorum: bool,
     /// Whether it runs waifud 0.4 or older, whose log a node without a state cannot follow.
     pub is_older: bool,
+    /// Whether it lacks the last event of the asking node's copy. Only a copy that needs a migration asks for that.
+    pub lacks_changes: bool,
     pub access: Option<Access>,
 }
 
@@ -129,13 +138,13 @@ impl Survey {
 }
 
 /// Asks all of `members` except this one at the same time, and for some seconds again until the answers are `enough`. `own` is
-/// this node's history.
+/// this node's copy of the state.
 pub(crate) async fn ask(
     listen: SocketAddr,
     cluster: &ClusterDir,
     identity: Identity,
     members: &PeerTable,
-    own: Option<u64>,
+    own: Option<&StateCopy>,
     enough: impl Fn(&Survey) -> bool,
 ) -> Result<Survey, RecoverError> {
     let (_identity, shown) = watch::channel(Arc::new(identity));
@@ -143,10 +152,11 @@ pub(crate) async fn ask(
     let peers = Peers::bind(listen, shown, in_force)?;
     let path = cluster.addresses();
     peers.remember_addresses(path.clone()).map_err(|source| RecoverError::Io { path, source })?;
+    let last_event = own.filter(|own| own.migrated_from.is_some()).and_then(|own| own.last_event.as_ref());
     let began = Instant::now();
     loop {
         let others = members.iter().filter(|(id, _)| **id != peers.me());
-        let asked = others.map(|(id, peer)| ask_one(&peers, *id, &peer.name));
+        let asked = others.map(|(id, peer)| ask_one(&peers, *id, &peer.name, last_event));
         let mut survey = Survey::default();
         for answer in futures::future::join_all(asked).await {
             match answer {
@@ -154,7 +164,7 @@ pub(crate) async fn ask(
                 Err(unasked) => survey.unasked.push(unasked),
             }
         }
-        let is_enough = enough(&survey) && !own.is_some_and(|own| survey.is_doubtful(own));
+        let is_enough = enough(&survey) && !own.is_some_and(|own| survey.is_doubtful(own.history));
         if members.len() < 2 || is_enough || began.elapsed() > PATIENCE {
             peers.shutdown().await;
             survey.survivors.sort_by(|one, other| one.name.cmp(&other.name));
@@ -165,11 +175,22 @@ pub(crate) async fn ask(
     }
 }
 
-async fn ask_one(peers: &Peers, node: NodeId, name: &NodeName) -> Result<Survivor, Unasked> {
+async fn ask_one(
+    peers: &Peers,
+    node: NodeId,
+    name: &NodeName,
+    last_event: Option<&Event>,
+) -> Result<Survivor, Unasked> {
     let why = match timeout(WITHIN, get(peers, node, "/metrics")).await {
         Ok(Ok(page)) => match survivor(name, page.body()) {
-            Some(survivor) => {
-                return Ok(Survivor { access: timeout(WITHIN, access(peers, node)).await.ok().flatten(), ..survivor });
+            Some(mut survivor) => {
+                survivor.access = timeout(WITHIN, access(peers, node)).await.ok().flatten();
+                let Some(event) = last_event.filter(|_| !survivor.is_older) else { return Ok(survivor) };
+                match timeout(WITHIN, lacks(peers, node, event)).await {
+                    Ok(Ok(lacks_changes)) => return Ok(Survivor { lacks_changes, ..survivor }),
+                    Ok(Err(error)) => chain(&*error),
+                    Err(_) => "no answer".to_owned(),
+                }
             }
             None => "it reports no copy of the state".to_owned(),
         },
@@ -204,6 +225,15 @@ async fn access(peers: &Peers, node: NodeId) -> Option<Access> {
     })
 }
 
+/// Whether the node's history went on without this event. If it no longer stores events that are so old, the answer is no.
+async fn lacks(peers: &Peers, node: NodeId, own: &Event) -> Result<bool, Box<dyn Error + Send + Sync>> {
+    let before = format!("{}.0", own.index + 1).parse()?;
+    let query = EventsQuery { before: Some(before), limit: Some(1), ..EventsQuery::default() };
+    let listed = get(peers, node, &paths::queried(paths::EVENTS, &query)).await?;
+    let theirs: Vec<ListedEvent> = serde_json::from_str(listed.body())?;
+    Ok(theirs.first().is_some_and(|theirs| theirs.at.0 != own.at))
+}
+
 /// Parses the answer of `/metrics`.
 fn survivor(name: &NodeName, page: &str) -> Option<Survivor> {
     let line = |metric: &str| page.lines().find(|line| line.split(['{', ' ']).next() == Some(metric));
@@ -216,6 +246,7 @@ fn survivor(name: &NodeName, page: &str) -> Option<Survivor> {
         last: number("waifud_raft_last_log_index").filter(|last| *last > 0)?,
         quorum: number("waifud_raft_quorum")? == 1,
         is_older: (version.next()?, version.next()?) < (0, 5),
+        lacks_changes: false,
         access: None,
     })
 }
@@ -235,6 +266,7 @@ mod tests {
             last: 9,
             quorum,
             is_older: false,
+            lacks_changes: false,
             access: None,
         };
         Survey { survivors: (1..).zip(nodes).map(node).collect(), unasked: Vec::new() }

@@ -1,7 +1,7 @@
 //! A stored state below feature level 4 is migrated: by itself on a single node, and by `recover` and `rejoin` on several.
 
 use super::{release, stored};
-use crate::support::{label, waifud};
+use crate::support::{label, same_state, waifud};
 use anyhow::{Context as _, Result, ensure};
 use std::fs;
 use waifud_model::level;
@@ -14,6 +14,14 @@ db = sqlite3.connect('/var/lib/waifud/cluster/raft/state.db')
 db.executescript("DELETE FROM nodes WHERE name != 'n1'; DELETE FROM vms WHERE node NOT IN (SELECT id FROM nodes)")
 db.close()
 "#;
+
+/// Makes a node look as if it had missed the last change.
+const FORGET_LAST_EVENT: &str = r"
+import sqlite3
+db = sqlite3.connect('/var/lib/waifud/cluster/raft/state.db')
+db.executescript('DELETE FROM events WHERE at = (SELECT max(at) FROM events)')
+db.close()
+";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_node_migrates_once_and_keeps_its_old_state() -> Result<()> {
@@ -34,6 +42,35 @@ async fn single_node_migrates_once_and_keeps_its_old_state() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn takeover_on_the_wrong_node_loses_nothing() -> Result<()> {
+    let (mut cluster, _repository) = stored(&release("415722a"), 3)?;
+    cluster.host(3).exec("python3", ["-c", FORGET_LAST_EVENT])?;
+    take_over(&mut cluster, 3).await?;
+    for command in ["rejoin", "recover"] {
+        let refused = cluster.waifud(1, &[command, "--yes"])?;
+        let message = String::from_utf8(refused.stderr)?;
+        ensure!(
+            !refused.status.success() && message.contains("stop waifud on n3, and run `waifud recover`"),
+            "{message}"
+        );
+    }
+    cluster.daemon(3).terminate(SOON)?;
+    take_over(&mut cluster, 1).await?;
+    for node in [2, 3] {
+        waifud(&cluster, node, &["rejoin", "--yes"])?;
+        cluster.start_daemon(node)?;
+    }
+    same_state(&cluster, &[1, 2, 3]).await
+}
+
+async fn take_over(cluster: &mut Cluster, node: usize) -> Result<()> {
+    waifud(cluster, node, &["recover", "--yes"])?;
+    cluster.start_daemon(node)?;
+    let client = cluster.client(node);
+    wait("the takeover", async || client.cluster().await.ok()?.value.quorum.then_some(())).await
+}
+
 /// Does what the three daemons advise when they refuse to start.
 pub(super) async fn recover_and_rejoin(cluster: &mut Cluster) -> Result<()> {
     let mut nodes = Vec::new();
@@ -42,10 +79,7 @@ pub(super) async fn recover_and_rejoin(cluster: &mut Cluster) -> Result<()> {
     }
     nodes.sort();
     let (_, newest) = nodes.pop().context("no nodes")?;
-    waifud(cluster, newest, &["recover", "--yes"])?;
-    cluster.start_daemon(newest)?;
-    let client = cluster.client(newest);
-    wait("the takeover", async || client.cluster().await.ok()?.value.quorum.then_some(())).await?;
+    take_over(cluster, newest).await?;
     for (_, node) in nodes {
         waifud(cluster, node, &["rejoin", "--yes"])?;
         cluster.start_daemon(node)?;
