@@ -171,7 +171,7 @@ pub(super) async fn expire_now(
 /// Show who is notified of alerts and failed backups.
 #[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify", params(NotifyQuery),
     responses((status = 200, body = NotifySettings)))]
-pub(super) async fn notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
+pub(super) async fn notify(_: Admin, State(app): State<App>, _: Query<NotifyQuery>) -> Result<Response, Failure> {
     Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?)).into_response())
 }
 
@@ -182,6 +182,7 @@ pub(super) async fn notify(_: Admin, State(app): State<App>) -> Result<Response,
 pub(super) async fn set_notify(
     Admin(caller): Admin,
     State(app): State<App>,
+    _: Query<NotifyQuery>,
     KeyedJson { key, body }: KeyedJson<NotifySettings>,
 ) -> Result<Response, Failure> {
     let done = settings::set_notify(&app, &caller.author(key), body).await?;
