@@ -72,7 +72,7 @@ pub enum BackupCommand {
     Keep(Sha256),
     /// A node reports that the cluster has a new [history](super::Lineage). It begins now, or at this time if that is later.
     BeginHistory(u64, Timestamp),
-    /// A node has told people of these.
+    /// Records the alerts that a node has sent.
     ChangeAlerts(Vec<AlertChange>),
     /// Records who has asked for a backup that is complete; changes nothing else. Since feature level 5.
     Requested(Sha256),

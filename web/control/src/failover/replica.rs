@@ -24,7 +24,7 @@ pub(super) fn finding(vm: &Vm, is_silenced: bool) -> Option<Finding> {
     let name = &vm.name;
     if is_silenced {
         let Diagnosis { seen, remedy } = silenced(vm);
-        return Some(Finding::wrong(Check::Failover, seen, "it runs, but nobody reaches it", remedy));
+        return Some(Finding::wrong(Check::Failover, seen, "it runs, but cannot be reached", remedy));
     }
     let Standing::Ended(why) = &vm.moves.lease.as_ref()?.standing else { return None };
     let remedy = match vm.moves.replica {

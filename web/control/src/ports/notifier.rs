@@ -16,7 +16,7 @@ pub struct Notice {
 
 #[async_trait]
 pub trait Notifier: Send + Sync + fmt::Debug {
-    /// The changes that this node has told people of, and that the cluster's state lacks.
+    /// The changes that this node has sent to people, and that the cluster's state lacks.
     fn unrecorded(&self) -> Vec<AlertChange>;
 
     /// Queues messages, and replaces those changes. Both outlast a restart, if the disk takes them.
