@@ -98,7 +98,7 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
 /// A takeover with a state of 0.3 or older is an upgrade, which must lose nothing. So no other node may still accept changes.
 fn check_migration(node: &Stopped, copy: &StateCopy, survey: &Survey) -> Result<(), String> {
     if let Some(other) = survey.survivors.iter().find(|other| other.quorum && !other.is_older) {
-        if other.lacks_changes && other.history != copy.history {
+        if other.lacks_changes {
             return Err(newer_than(node, survey));
         }
         return Err(format!("{} already works with this version. To follow it, here: {REJOIN}", other.name));
@@ -151,8 +151,7 @@ pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), 
             format!("nothing was changed: first upgrade waifud on {older}, and then repeat this command").into()
         );
     }
-    // A node of the same history may only be behind.
-    if had != Some(history) && survey.working(history).is_some_and(|other| other.lacks_changes) {
+    if survey.working(history).is_some_and(|other| other.lacks_changes) {
         if matches.get_flag("yes") {
             return Err(format!("nothing was changed: {}", newer_than(&node, &survey)).into());
         }

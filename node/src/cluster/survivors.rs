@@ -17,6 +17,7 @@ use waifud_api::{
     headers,
     net::NetPeer,
     paths,
+    select::ActorSelector,
     token::ApiToken,
 };
 use waifud_common::causes::chain;
@@ -62,7 +63,8 @@ pub struct Survivor {
     pub quorum: bool,
     /// Whether it runs waifud 0.4 or older, whose log a node without a state cannot follow.
     pub is_older: bool,
-    /// Whether it lacks the last event of the asking node's copy. Only a copy that needs a migration asks for that.
+    /// Whether it lacks the last event of the asking node's copy. Only a copy that needs a migration asks for that, and only
+    /// a node of another history: one of the same history may only be behind.
     pub lacks_changes: bool,
     pub access: Option<Access>,
 }
@@ -152,11 +154,11 @@ pub(crate) async fn ask(
     let peers = Peers::bind(listen, shown, in_force)?;
     let path = cluster.addresses();
     peers.remember_addresses(path.clone()).map_err(|source| RecoverError::Io { path, source })?;
-    let last_event = own.filter(|own| own.migrated_from.is_some()).and_then(|own| own.last_event.as_ref());
+    let older = own.filter(|own| own.migrated_from.is_some());
     let began = Instant::now();
     loop {
         let others = members.iter().filter(|(id, _)| **id != peers.me());
-        let asked = others.map(|(id, peer)| ask_one(&peers, *id, &peer.name, last_event));
+        let asked = others.map(|(id, peer)| ask_one(&peers, *id, &peer.name, older));
         let mut survey = Survey::default();
         for answer in futures::future::join_all(asked).await {
             match answer {
@@ -175,17 +177,13 @@ pub(crate) async fn ask(
     }
 }
 
-async fn ask_one(
-    peers: &Peers,
-    node: NodeId,
-    name: &NodeName,
-    last_event: Option<&Event>,
-) -> Result<Survivor, Unasked> {
+async fn ask_one(peers: &Peers, node: NodeId, name: &NodeName, older: Option<&StateCopy>) -> Result<Survivor, Unasked> {
     let why = match timeout(WITHIN, get(peers, node, "/metrics")).await {
         Ok(Ok(page)) => match survivor(name, page.body()) {
             Some(mut survivor) => {
                 survivor.access = timeout(WITHIN, access(peers, node)).await.ok().flatten();
-                let Some(event) = last_event.filter(|_| !survivor.is_older) else { return Ok(survivor) };
+                let compared = older.filter(|own| !survivor.is_older && survivor.history != own.history);
+                let Some(event) = compared.and_then(|own| own.last_event.as_ref()) else { return Ok(survivor) };
                 match timeout(WITHIN, lacks(peers, node, event)).await {
                     Ok(Ok(lacks_changes)) => return Ok(Survivor { lacks_changes, ..survivor }),
                     Ok(Err(error)) => chain(&*error),
@@ -228,7 +226,9 @@ async fn access(peers: &Peers, node: NodeId) -> Option<Access> {
 /// Whether the node's history went on without this event. If it no longer stores events that are so old, the answer is no.
 async fn lacks(peers: &Peers, node: NodeId, own: &Event) -> Result<bool, Box<dyn Error + Send + Sync>> {
     let before = format!("{}.0", own.index + 1).parse()?;
-    let query = EventsQuery { before: Some(before), limit: Some(1), ..EventsQuery::default() };
+    // The events of people and those of nodes are dropped separately.
+    let actor = Some(if own.authority.is_some() { ActorSelector::People } else { ActorSelector::Nodes });
+    let query = EventsQuery { before: Some(before), limit: Some(1), actor, ..EventsQuery::default() };
     let listed = get(peers, node, &paths::queried(paths::EVENTS, &query)).await?;
     let theirs: Vec<ListedEvent> = serde_json::from_str(listed.body())?;
     Ok(theirs.first().is_some_and(|theirs| theirs.at.0 != own.at))
