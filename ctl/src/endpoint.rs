@@ -16,7 +16,7 @@ use std::{
 use waifud_api::client::{Client, Config, Endpoint};
 use waifud_common::{
     files,
-    text::{decode, decode_lossy, decode_secret},
+    text::{decode, decode_lossy},
 };
 
 /// The endpoints, and the credentials for them.
@@ -137,7 +137,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
 pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
     private_key::refuse_file(path)?;
     let bytes = read(path)?;
-    let text = decode_secret(&bytes).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+    let text = decode(&bytes).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
     Ok(text.trim().to_owned())
 }
 

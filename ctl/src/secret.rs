@@ -3,13 +3,13 @@
 
 use crate::{confirm, context::Ui, documents::is_stdin, endpoint::read_secret, exit::Failure, terminal::Echo};
 use std::{io, path::Path};
-use waifud_common::{files, text::decode_secret};
+use waifud_common::{files, text::decode};
 
 pub(crate) fn from_stdin() -> Result<String, Failure> {
     let fault = |source| Failure::Io { what: "stdin", source };
     let bytes = files::read_limited(io::stdin().lock(), files::SMALL_MIB).map_err(fault)?;
     // PowerShell puts a byte order mark in front of what it pipes.
-    let text = decode_secret(&bytes).map_err(|error| fault(io::Error::new(io::ErrorKind::InvalidData, error)))?;
+    let text = decode(&bytes).map_err(|error| fault(io::Error::new(io::ErrorKind::InvalidData, error)))?;
     Ok(text.trim().to_owned())
 }
 

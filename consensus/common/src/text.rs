@@ -20,8 +20,15 @@ impl TextError {
     }
 }
 
-/// Decodes a whole file or field. Line ends stay as they are; [`unix_lines`] changes them.
+/// Decodes a whole file or field. Line ends stay as they are; [`unix_lines`] changes them. NUL is refused: UTF-16 without a
+/// mark would pass for UTF-8 otherwise.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let text = decode_script(bytes)?;
+    if text.contains('\0') { Err(TextError::at_first('\0', &text)) } else { Ok(text) }
+}
+
+/// Like [`decode`], but accepts NUL, which a guest's script may contain.
+pub fn decode_script(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     let (text, _, is_malformed) = UTF_8.decode(bytes);
     if is_malformed { Err(TextError::at_first(char::REPLACEMENT_CHARACTER, &text)) } else { Ok(text) }
 }
@@ -29,12 +36,6 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 /// Like [`decode`], but invalid bytes become U+FFFD. It is for files whose comments may have any encoding.
 pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     UTF_8.decode(bytes).0
-}
-
-/// Like [`decode`], but refuses NUL. No parser checks a password, and one with NUL could never be typed.
-pub fn decode_secret(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    let text = decode(bytes)?;
-    if text.contains('\0') { Err(TextError::at_first('\0', &text)) } else { Ok(text) }
 }
 
 /// The text with `\n` at the end of every line, also where it had `\r\n` or, as old Macs write it, `\r`.
@@ -93,9 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn secret_in_utf_16_needs_a_mark() {
-        assert_eq!(decode_secret(b"\xff\xfea\0b\0").unwrap(), "ab");
-        assert_eq!(decode_secret(b"a\0b\0"), Err(TextError { line: 1 }));
+    fn utf_16_needs_a_mark() {
+        assert_eq!(decode(b"\xff\xfea\0b\0").unwrap(), "ab");
+        assert_eq!(decode(b"a\0b\0"), Err(TextError { line: 1 }));
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! `cluster backup`: saves the cluster's state to an encrypted file. An existing file is replaced only once the new one is complete.
 
-use crate::{context::Context, documents::is_stdin, endpoint::read_secret, exit::Failure, secret};
+use crate::{confirm, context::Context, documents::is_stdin, endpoint::read_secret, exit::Failure, secret};
 use std::{
-    io::{self, Write},
+    fs::File,
+    io::{self, Read as _, Write},
     path::{Path, PathBuf},
 };
 use waifud_api::{client::Backup, cluster::ClusterBackup};
@@ -19,6 +20,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, Args { file, password_file }: Args) -> Result<(), Failure> {
+    if !is_stdin(&file) && has_other_data(&file) {
+        let question = format!("{} is no backup of a cluster. Replace it?", file.display());
+        confirm::agree(context, &question).await?;
+    }
     let password = password(context, password_file.as_deref()).await?;
     let phase = context.progress.transfer("copying the cluster's state");
     let mut backup = context.value(context.client.backup_cluster(&ClusterBackup { password }).await?);
@@ -33,6 +38,14 @@ pub(crate) async fn run(context: &Context, Args { file, password_file }: Args) -
     phase.done("the cluster's state is saved", &format!("{} ({})", file.display(), ByteSize::bytes(backup.size)));
     context.hint("store the file and its password outside the cluster; `waifud restore` creates a cluster from them");
     Ok(())
+}
+
+/// Whether something is at this path that is neither an empty file nor an earlier backup.
+fn has_other_data(path: &Path) -> bool {
+    let mut head = [0; ClusterBackup::HEAD.len()];
+    let mut is_backup =
+        || File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok() && head == ClusterBackup::HEAD;
+    path.metadata().is_ok_and(|found| !found.is_file() || (found.len() > 0 && !is_backup()))
 }
 
 async fn copy(from: &mut Backup, to: &mut impl Write, meter: impl Fn(u64, u64)) -> Result<io::Result<()>, Failure> {
@@ -61,5 +74,22 @@ async fn password(context: &Context, file: Option<&Path>) -> Result<String, Fail
         Ok(password)
     } else {
         Err(Failure::Usage("the passwords do not match".to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_backups_and_empty_files_are_replaced_without_a_question() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.age");
+        assert!(!has_other_data(&path));
+        for (content, is_other) in [("", false), ("age-encryption.org/v1\n", false), ("my password", true)] {
+            std::fs::write(&path, content).unwrap();
+            assert_eq!(has_other_data(&path), is_other, "{content}");
+        }
+        assert!(has_other_data(Path::new("/dev/null")));
     }
 }

@@ -1,12 +1,12 @@
 //! Reads tokens and passwords from files and from standard input, as editors and shells encode them.
 
 use std::path::Path;
-use waifud_common::{files, text::decode_secret};
+use waifud_common::{files, text::decode};
 
 /// Reads a token or a password from a file, or standard input for `-`. Errors name the file.
 pub(super) fn read_text(file: &Path) -> Result<String, String> {
     let bytes = files::read_input(file, files::SMALL_MIB).map_err(|error| format!("{}: {error}", file.display()))?;
-    Ok(decode_secret(&bytes).map_err(|error| format!("{}: {error}", file.display()))?.into_owned())
+    Ok(decode(&bytes).map_err(|error| format!("{}: {error}", file.display()))?.into_owned())
 }
 
 #[cfg(test)]

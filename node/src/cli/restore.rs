@@ -17,10 +17,7 @@ use std::{
     net::{SocketAddr, UdpSocket},
     path::{Path, PathBuf},
 };
-use waifud_api::{
-    backup::{RecoverySheet, SheetError},
-    time::Time,
-};
+use waifud_api::{backup::RecoverySheet, cluster::ClusterBackup, time::Time};
 use waifud_common::{causes::chain, text::decode};
 use waifud_consensus::recover::StateCopy;
 use waifud_model::token::ApiToken;
@@ -28,8 +25,6 @@ use waifud_vms::backups::fetch_state;
 
 /// A recovery sheet with a chain of certificates is smaller.
 const SHEET_MAX: u64 = 256 << 10;
-/// How a file of `waifuctl cluster backup` begins.
-const AGE_HEAD: &[u8] = b"age-encryption.org/";
 
 pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let file = matches.get_one::<PathBuf>("file").ok_or("no backup was given")?;
@@ -211,13 +206,14 @@ fn target(given: &Path, matches: &ArgMatches) -> Result<Option<RecoverySheet>, B
     let mut head = Vec::new();
     // If it cannot be read, the restore reports why.
     let read = File::open(given).and_then(|file| file.take(SHEET_MAX).read_to_end(&mut head));
-    if read.is_err() || head.starts_with(AGE_HEAD) {
+    if read.is_err() || head.starts_with(ClusterBackup::HEAD) {
         return Ok(None);
     }
-    match decode(&head).map(|text| text.parse()) {
-        Ok(Err(error @ SheetError::Quote)) => Err(error.into()),
-        sheet => Ok(sheet.ok().and_then(Result::ok)),
-    }
+    let neither = |why: &dyn Error| {
+        format!("{text} is no file of `waifuctl cluster backup`, and was read as a recovery sheet: {why}")
+    };
+    let sheet = decode(&head).map_err(|why| neither(&why))?;
+    Ok(Some(sheet.parse::<RecoverySheet>().map_err(|why| neither(&why))?))
 }
 
 fn password(matches: &ArgMatches) -> Result<String, Box<dyn Error>> {

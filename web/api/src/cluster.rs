@@ -121,6 +121,11 @@ pub struct ClusterBackup {
     pub password: String,
 }
 
+impl ClusterBackup {
+    /// How the backup's file begins.
+    pub const HEAD: &[u8] = b"age-encryption.org/";
+}
+
 impl fmt::Debug for ClusterBackup {
     /// Without the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

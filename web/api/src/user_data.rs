@@ -10,7 +10,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::borrow::Cow;
 use utoipa::ToSchema;
-use waifud_common::text::{decode, false_space, unix_lines};
+use waifud_common::text::{decode_script, false_space, unix_lines};
 use waifud_model::{
     cloud_init::{UserData, UserDataTooLarge},
     digest::Blake3,
@@ -56,7 +56,7 @@ const FIRST: [&str; 9] = [
 
 /// The text as a guest can read it; none if it can read the bytes as they are, or if they are no text.
 fn readable(bytes: &[u8]) -> Option<Vec<u8>> {
-    let decoded = decode(bytes).ok()?;
+    let decoded = decode_script(bytes).ok()?;
     // cloud-init knows the line ends of Windows, but not those of old Macs.
     let lines = if decoded.contains('\n') { Cow::Borrowed(&*decoded) } else { unix_lines(&decoded) };
     let text = from_first_line(&lines);

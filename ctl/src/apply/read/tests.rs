@@ -227,7 +227,7 @@ fn files_of_windows_and_old_macs_are_read() {
     for bytes in [b"#\0 \0a\0", b"\0#\0 \0a"] {
         let unmarked = dir.path().join("unmarked.yaml");
         fs::write(&unmarked, bytes).unwrap();
-        assert_eq!(read(&[unmarked]).unwrap_err()[0].line, Some(1));
+        assert!(read(&[unmarked]).unwrap_err()[0].what.contains("line 1 is not UTF-8"));
     }
 }
 

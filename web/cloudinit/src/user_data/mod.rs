@@ -22,7 +22,7 @@ pub use network_config::check as check_network_config;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use std::borrow::Cow;
-use waifud_common::text::{TextError, decode, false_space};
+use waifud_common::text::{TextError, decode_script, false_space};
 use waifud_model::cloud_init::UserData;
 
 /// The result for user-data that the guest can use.
@@ -167,7 +167,7 @@ fn limit(bytes: &[u8]) -> Result<(), CheckError> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, CheckError> {
-    match decode(bytes)? {
+    match decode_script(bytes)? {
         Cow::Borrowed(text) if text.len() == bytes.len() => Ok(text),
         _ => Err(CheckError::ByteOrderMark),
     }
