@@ -63,7 +63,7 @@ impl BaseImageMonitor {
         let round = async move || {
             if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) || self.has_changed(&seen).await {
                 checked = None;
-                self.check(&mut seen).await?;
+                self.restore_missing(&mut seen).await?;
                 checked = Some(Instant::now());
             }
             Ok(Next::After(GLANCE))
@@ -85,7 +85,7 @@ impl BaseImageMonitor {
         false
     }
 
-    async fn check(&self, seen: &mut Known) -> Result<(), String> {
+    async fn restore_missing(&self, seen: &mut Known) -> Result<(), String> {
         self.reread_one(seen).await.map_err(|e| chain(&e))?;
         let needed: BTreeSet<Blake3> = self.dependents().await?.disks.into_keys().collect();
         let held: BTreeSet<Blake3> = self.store.list().await.map_err(|e| chain(&e))?.into_iter().collect();

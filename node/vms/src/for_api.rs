@@ -1,32 +1,23 @@
 //! The requests of the API that take several steps in the pools, but no turn in a VM's queue. They read a VM's disks and
-//! snapshots, or a disk that no VM uses, and change none of them.
+//! snapshots, or read and copy a disk that no VM uses.
 
-use crate::{
-    jobs::{JobError, Jobs, Result, why_undeletable},
-    moves::Migrator,
-};
-use std::{collections::BTreeMap, time::Duration};
-use tokio::time::{Instant, sleep};
+use crate::jobs::{Jobs, Result, why_undeletable};
 use waifud_api::{
     disk::{ExportQuery, HostDisk},
     domain::OutsideDisk,
     snapshot::{Disk, VmDisks},
 };
-use waifud_control::ports::{Survey, Upload};
+use waifud_control::ports::Upload;
 use waifud_model::{
     ids::VmId,
-    migration::Migration,
     name::{DiskName, PoolName, SnapshotName},
     size::ByteSize,
     storage::DiskSet,
     template::ImageFormat,
     vm::Vm,
 };
-use waifud_storage::volumes::{Disks, Export, Leftover, Snapshot, UnusedDisk, VolumeError, Volumes as _, Which};
+use waifud_storage::volumes::{Export, Leftover, Snapshot, UnusedDisk, VolumeError, Volumes as _, Which};
 use waifud_tasks::Task;
-
-/// How long the plan of a move waits for disks that are not made yet.
-const MADE_WITHIN: Duration = Duration::from_secs(10);
 
 impl Jobs {
     /// Where the disks of a VM are now.
@@ -106,27 +97,5 @@ impl Jobs {
         let items = if standing == HostDisk::DELETED { pools.deleted_disks().await } else { pools.inventory().await };
         let found = left.or(items?.into_iter().find(|item| item.name() == *file).map(Leftover::File));
         Ok(pools.in_leftover(found.ok_or_else(|| VolumeError::NoDisk(file.clone()))?, snapshot, disk).await?)
-    }
-}
-
-impl Migrator {
-    /// [`Self::survey`], which waits for the disks of a new VM. It does not wait for disks that were lost.
-    pub async fn survey_when_ready(
-        &self,
-        vm: &Vm,
-        migration: &Migration,
-        measure: bool,
-        earlier: &BTreeMap<PoolName, ByteSize>,
-    ) -> Result<Survey> {
-        let until = Instant::now() + MADE_WITHIN;
-        while Instant::now() < until {
-            let survey = self.survey(vm, migration, measure, earlier).await;
-            let lacks_disk = matches!(survey, Err(JobError::Volume(VolumeError::NoDisk(_))));
-            if !lacks_disk || self.jobs.pools.missing(vm.id).await? != Disks::default() {
-                return survey;
-            }
-            sleep(MADE_WITHIN / 50).await;
-        }
-        Err(JobError::NotReady)
     }
 }

@@ -11,7 +11,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use waifud_api::migration::Obstacle;
 use waifud_common::causes::chain;
 use waifud_control::ports::{Judgement, Survey};
@@ -25,12 +25,15 @@ use waifud_model::{
     storage::{DiskSet, PoolKind, PoolRecord},
     vm::Vm,
 };
-use waifud_storage::volumes::{Payload, Route, SnapshotKind, VolumeError};
+use waifud_storage::volumes::{Disks, Payload, Route, SnapshotKind, VolumeError, Volumes as _};
 
 /// Enough to fill a connection's window twice.
 const PROBE: usize = 8 << 20;
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
+
+/// How long the plan of a move waits for disks that are not made yet.
+const MADE_WITHIN: Duration = Duration::from_secs(10);
 
 /// What goes where.
 #[derive(Debug)]
@@ -88,6 +91,26 @@ impl Load {
 }
 
 impl Migrator {
+    /// [`Self::survey`], which waits for the disks of a new VM. It does not wait for disks that were lost.
+    pub async fn survey_when_ready(
+        &self,
+        vm: &Vm,
+        migration: &Migration,
+        measure: bool,
+        earlier: &BTreeMap<PoolName, ByteSize>,
+    ) -> Result<Survey> {
+        let until = Instant::now() + MADE_WITHIN;
+        while Instant::now() < until {
+            let survey = self.survey(vm, migration, measure, earlier).await;
+            let lacks_disk = matches!(survey, Err(JobError::Volume(VolumeError::NoDisk(_))));
+            if !lacks_disk || self.jobs.pools.missing(vm.id).await? != Disks::default() {
+                return survey;
+            }
+            sleep(MADE_WITHIN / 50).await;
+        }
+        Err(JobError::NotReady)
+    }
+
     pub(crate) async fn load(&self, vm: &Vm, migration: &Migration) -> Result<Load> {
         let payload = self.jobs.pools.payload(vm.id, &DiskSet::of(vm)).await?;
         let me = self.me;
@@ -141,7 +164,7 @@ impl Migrator {
     }
 
     /// With `measure`, it also sends a few MiB to find the speed. The target gets the `earlier` bytes of other VMs first.
-    pub async fn survey(
+    async fn survey(
         &self,
         vm: &Vm,
         migration: &Migration,
