@@ -261,7 +261,8 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     if let Some(most) = hardware.memory_max
         && (most < spec.memory || !most.as_bytes().is_multiple_of(ByteSize::mib(1).as_bytes()))
     {
-        return bad("memory_max", format!("{most} given; at least the memory, {}, in whole MiB", spec.memory));
+        let (memory, next) = (spec.memory, most.max(spec.memory).rounded_up());
+        return bad("memory_max", format!("{most} given; at least the memory, {memory}, in whole MiB, such as {next}"));
     }
     if hardware.cpu_model.is_unspecified() {
         return bad("cpu_model", "a model is needed");
@@ -278,7 +279,8 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     for (at, disk) in hardware.disks.iter().enumerate() {
         let field = || format!("disks.{}", disk.name);
         if disk.size < ByteSize::mib(1) || !disk.size.as_bytes().is_multiple_of(512) {
-            return bad(field(), format!("{} bytes given; at least 1 MiB, a multiple of 512", disk.size.as_bytes()));
+            let (given, next) = (disk.size.as_bytes(), disk.size.rounded_up());
+            return bad(field(), format!("{given} bytes given; at least 1 MiB, a multiple of 512, such as {next}"));
         }
         let twice = |other: &DataDisk| other.name == disk.name || other.slot == disk.slot;
         if usize::from(disk.slot) >= DISKS_MAX || hardware.disks[..at].iter().any(twice) {

@@ -108,6 +108,11 @@ impl ByteSize {
         }
     }
 
+    /// The next size in whole MiB, as users type it: `1127M`.
+    pub fn rounded_up(self) -> String {
+        format!("{}M", self.0.div_ceil(1 << 20).max(1))
+    }
+
     /// This size as a part of `all`, in the unit of `all`: `3.1/8 GiB`.
     pub fn part_of(self, all: Self) -> String {
         format!("{}/{all}", self.count(all.unit().1))

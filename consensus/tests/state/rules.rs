@@ -300,10 +300,10 @@ fn invalid_specs_name_the_limit() {
     expect_test::expect![[r#"
         cpus: 0 given; 1 to 4 are possible on node node0
         cpus: 5 given; 1 to 4 are possible on node node0
-        memory: 0 B given; at least 64 MiB, in whole MiB
-        memory: 64.0 MiB given; at least 64 MiB, in whole MiB
+        memory: 0 B given; at least 64 MiB, in whole MiB, such as 64M
+        memory: 64.0 MiB given; at least 64 MiB, in whole MiB, such as 65M
         node 0000000000000001 has 8506048512 of memory left to promise, 18446744073708503040 are wanted
-        disk: 1000 bytes given; a multiple of 512 is needed
+        disk: 1000 bytes given; a multiple of 512 is needed, such as 1M
         a disk of 1 GiB is smaller than the template's 2 GiB
         node 0000000000000001 has 107374182400 of disk left to promise, 108447924224 are wanted
         ssh_keys: each is one line of at most 8192 bytes

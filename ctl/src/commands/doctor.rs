@@ -60,10 +60,14 @@ pub(crate) struct Args {
 pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Result<(), Failure> {
     context.out.check::<DoctorRow>()?;
     let phase = context.progress.phase("checking");
-    let rows = match &args.node {
-        Some(name) => of_node(name, context.client.node_doctor(name).await.map(|answer| answer.value))?,
-        None => everything(context, global, &phase).await?,
+    let examine = async {
+        match &args.node {
+            Some(name) => of_node(name, context.client.node_doctor(name).await.map(|answer| answer.value)),
+            None => everything(context, global, &phase).await,
+        }
     };
+    let (rows, session) = tokio::join!(examine, context.client.session());
+    let rows = rows?;
     drop(phase);
     if let Some(check) = args.acknowledge.as_ref().or(args.unacknowledge.as_ref()) {
         return acknowledge(context, &rows, check, args.acknowledge.is_some()).await;
@@ -93,6 +97,10 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
         (wrong, 0) => format!("{} found", problems(wrong)),
         (wrong, odd) => format!("{} found, {}", problems(wrong), warnings(odd)),
     };
+    // If the node does not answer, the findings say so.
+    if session.is_ok_and(|session| !session.value.scope.is_empty()) {
+        context.hint("this token has a scope, so the checks that could name other VMs are left out");
+    }
     // The exit code is that of all findings, so the line must explain it.
     let (shown, whole) = (summary(&rows), summary(&all));
     context.hint(&if shown == whole { shown } else { format!("{shown}; without the filter: {whole}") });

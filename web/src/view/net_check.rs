@@ -236,6 +236,18 @@ impl World {
 
     fn remedy(&self, from: &End, to: &End, knock: Knock) -> Option<Remedy> {
         let (End::Vm(to), Knock::Port(..)) = (to, knock) else { return None };
+        let unlabelled = |vm: &Vm| {
+            let name = &vm.name;
+            Some(if vm.spec.labels.is_empty() {
+                let command = Some(format!("waifuctl label {name} app={name}"));
+                Remedy {
+                    note: format!("rules select VMs by label, and {name} has none. To add one before you check again"),
+                    command,
+                }
+            } else {
+                Remedy { note: format!("to allow it, name a label of {name} in waifuctl net allow"), command: None }
+            })
+        };
         let from = match from {
             End::Vm(from) if from.spec.passive => {
                 let command = format!("waifuctl set {} --passive no", from.name);
@@ -244,13 +256,14 @@ impl World {
                     command: Some(command),
                 });
             }
+            End::Vm(from) if !is_plain(&spelled(&from.spec.labels)) => return unlabelled(from),
             End::Vm(from) => spelled(&from.spec.labels),
             End::Address(address) => address.to_string(),
             End::Node(..) => return None,
         };
         let labels = spelled(&to.spec.labels);
-        if !is_plain(&labels) || !is_plain(&from) {
-            return Some(Remedy { note: "each VM needs a label for a rule that allows it".to_owned(), command: None });
+        if !is_plain(&labels) {
+            return unlabelled(to);
         }
         let is_closed = self.seen.policy.is_closed(to.ip);
         let closes = if is_closed { String::new() } else { format!(", and close {} to all else", to.name) };

@@ -156,7 +156,7 @@ async fn dry_run_returns_the_same_errors_as_the_request() {
         → choose another name, or delete it first: waifuctl delete web-1
         400 invalid: cd: template tiny is not a CD (ISO 9660)
         → waifuctl template list -o wide shows the format of each
-        400 invalid: memory: 1.0 MiB given; at least 64 MiB, in whole MiB
+        400 invalid: memory: 1.0 MiB given; at least 64 MiB, in whole MiB, such as 64M
         → -
     "#]]
     .assert_eq(&problems);
@@ -354,7 +354,7 @@ async fn placement_error_gives_the_reason_for_each_node() {
         → choose a smaller VM, or delete one: waifuctl node list shows what is allocated
         404 no_such_node: no node "n9"
         → waifuctl node list
-        400 invalid: memory: 0 B given; at least 64 MiB, in whole MiB
+        400 invalid: memory: 0 B given; at least 64 MiB, in whole MiB, such as 64M
         → -
         400 invalid: disk: the template's disk has 2 GiB, and 1 GiB is less
         → give at least 2 GiB, or leave it out

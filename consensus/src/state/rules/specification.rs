@@ -98,10 +98,12 @@ fn check_values(id: VmId, spec: &VmSpec, node: &Node) -> Result<(), Reject> {
         return bad("cpus", format!("{} given; 1 to {threads} are possible on node {}", spec.cpus, node.name));
     }
     if spec.memory < MEMORY_MIN || !spec.memory.as_bytes().is_multiple_of(ByteSize::mib(1).as_bytes()) {
-        return bad("memory", format!("{} given; at least {MEMORY_MIN}, in whole MiB", spec.memory));
+        let next = spec.memory.max(MEMORY_MIN).rounded_up();
+        return bad("memory", format!("{} given; at least {MEMORY_MIN}, in whole MiB, such as {next}", spec.memory));
     }
     if spec.disk == ByteSize::ZERO || !spec.disk.as_bytes().is_multiple_of(SECTOR) {
-        return bad("disk", format!("{} bytes given; a multiple of {SECTOR} is needed", spec.disk.as_bytes()));
+        let (given, next) = (spec.disk.as_bytes(), spec.disk.rounded_up());
+        return bad("disk", format!("{given} bytes given; a multiple of {SECTOR} is needed, such as {next}"));
     }
     let is_allowed =
         |bridge| node.capacity.bridges.contains(bridge) || spec.hardware.inherited.bridges.contains(bridge);

@@ -16,7 +16,10 @@ use waifud_api::{
     filter::Filter,
     vm::Vm,
 };
-use waifud_model::name::{NodeName, PoolName, VmName};
+use waifud_model::{
+    name::{NodeName, PoolName, VmName},
+    observed::VmState,
+};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -165,11 +168,18 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
     }
     let (mut can_fail_over, nodes) = (false, context.value(context.client.nodes().await?));
     for Vm { name, node, status, hardware, .. } in context.value(context.client.vms(&Filter::default()).await?) {
-        if status.silent.is_some()
-            && (status.replica.is_some_and(|replica| replica.at.is_some())
-                || nodes.iter().any(|owner| owner.name == node && hardware.is_on_ceph(owner)))
-            && from.as_ref().is_none_or(|from| *from == node)
-            && all.iter().all(|lost| lost.vm.as_ref() != Some(&name))
+        if from.as_ref().is_some_and(|from| *from != node) || all.iter().any(|lost| lost.vm.as_ref() == Some(&name)) {
+            continue;
+        }
+        if status.silent.is_none() {
+            if matches!(status.state, VmState::Pending | VmState::Fetching | VmState::Preparing | VmState::Unknown) {
+                context.hint(&format!(
+                    "{name} is left out, because it is still {}. If it fails, repeat this command",
+                    status.state
+                ));
+            }
+        } else if status.replica.is_some_and(|replica| replica.at.is_some())
+            || nodes.iter().any(|owner| owner.name == node && hardware.is_on_ceph(owner))
         {
             can_fail_over = true;
             context.hint(&format!("{name} is left out, because a failover loses less:  waifuctl failover {name}; if that is refused, name it here"));

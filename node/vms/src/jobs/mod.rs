@@ -91,7 +91,7 @@ pub enum JobError {
     Cancelled,
     #[error("the VM is being deleted, or has moved to another node")]
     Deleted,
-    #[error("the VM does not have all its disks yet")]
+    #[error("the VM does not have all its disks. `waifuctl show` says whether they are still being made, or are lost")]
     NotReady,
     #[error(
         "it would lack the disk {0}, which the guest has but the cluster's state does not record. Stop the VM, find the \
