@@ -59,8 +59,9 @@ export const firewallSteps = {
     await button(page, "Edit settings…").click();
     await submit(page, "Save", { Labels: "" });
     await sees(dialog(page), "without its firewall rules");
-    const [request] = await Promise.all([page.waitForRequest(`**/vms/${json.id}`), submit(page, "Make the change")]);
-    assert.equal(request.postDataJSON().confirm_losses, true);
+    const confirmed = page.waitForRequest((request) => request.method() === "PATCH");
+    await submit(page, "Make the change");
+    assert.equal((await confirmed).postDataJSON().confirm_losses, true);
     await sees(page, /no longer closed by a rule, from 1\d Jun 2020 on/);
     await page.unroute(`**/vms/${json.id}`);
     await button(page, "Clear finished").click();
