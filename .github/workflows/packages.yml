@@ -17,7 +17,10 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
-      - run: apt-get update && apt-get install --yes --no-install-recommends libvirt-dev npm zip
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: web/panel/package.json
+      - run: apt-get update && apt-get install --yes --no-install-recommends libvirt-dev zip
       - run: node/package/build.sh
       - uses: actions/upload-artifact@v4
         with:

@@ -64,7 +64,7 @@ fn clock_in(Time(Timestamp(at)): Time, zone: &TimeZone) -> String {
 /// the last time before `now` when they showed it.
 fn parse_clock(text: &str, now: Time, zone: &TimeZone) -> Option<Time> {
     let at = |local: civil::DateTime| {
-        let at = local.to_zoned(zone.clone()).ok()?.timestamp().as_millisecond();
+        let at = local.to_zoned_datetime(zone.clone()).ok()?.timestamp().as_millisecond();
         u64::try_from(at).ok().map(|ms| Time(Timestamp(ms)))
     };
     if let Ok(local) = text.parse() {

@@ -12,6 +12,7 @@ panel=$root/web/panel
 stale() { # RESULT SOURCES...
 	[ ! -e "$1" ] || [ -n "$(find "${@:2}" -newer "$1" -print -quit)" ]
 }
+command -v npm > /dev/null || { echo 'build: the panel needs Node.js 26 with npm: https://nodejs.org' >&2 && exit 1; }
 if stale "$panel/node_modules/.package-lock.json" "$panel/package-lock.json"; then
 	npm --prefix "$panel" ci --ignore-scripts --no-audit --no-fund --loglevel=error >&2
 fi

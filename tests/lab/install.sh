@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # install.sh [--for demo|test|bench|ceph|arm]: installs the Debian packages that the build and the demonstration, the tests, the
-# benchmarks, a Ceph or an arm64 guest need, on a Debian 12 that has only Rust. Prints nothing if nothing is missing.
+# benchmarks, a Ceph or an arm64 guest need, on a Debian 12 that has Rust and Node.js. Prints nothing if nothing is missing.
 #
 # It starts no services, because every host of the lab runs its own libvirtd.
 set -euo pipefail
@@ -14,7 +14,6 @@ virtual=(libvirt-dev libvirt-daemon-system libvirt-daemon-driver-qemu libvirt-cl
 # For the network of hosts and guests, and for building the tiny guest.
 lab=(curl dnsmasq-base ebtables iproute2 iptables jq nftables
 	busybox-static cpio dosfstools fdisk mtools syslinux syslinux-common)
-panel=(nodejs npm)
 # chromium tests the panel; mmdebstrap builds the guest with cloud-init; Python runs schemathesis. The others are tools that
 # operators use with waifud: a cache, a WireGuard peer, SSH, a terminal, compressors, file systems, backups, a TPM.
 test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wireguard-go wireguard-tools openssh-client openssl ldnsutils tmux
@@ -36,8 +35,6 @@ die() { echo "install: $*" >&2 && exit 1; }
 
 wanted() { # PURPOSE
 	printf '%s\n' "${build[@]}" "${virtual[@]}" "${lab[@]}"
-	# If Node.js was installed from another source, Debian's packages conflict with it.
-	command -v node > /dev/null && command -v npm > /dev/null || printf '%s\n' "${panel[@]}"
 	[ "$1" != test ] || printf '%s\n' "${test[@]}" "${containers[@]}"
 	[ "$1" != arm ] || printf '%s\n' "${arm[@]}" mmdebstrap
 	[ "$1" != bench ] || printf '%s\n' "${bench[@]}"

@@ -13,11 +13,9 @@ exec 9> "$cache/released/.lock" && flock 9
 if [ ! -d "$programs" ]; then
 	work=$(mktemp -d -p "$cache/released") && trap 'rm -rf "$work"' EXIT
 	git -C "$here/../.." archive $commit | tar --extract --touch --directory "$work"
-	# Most of its dependencies are among those that today's programs were built with.
-	mkdir -p "$work/target/debug" "$work/programs"
-	(cd "$("$here/build.sh")" && cp --archive --reflink=auto --parents .fingerprint build deps/lib* "$work/target/debug")
+	mkdir "$work/programs"
 	CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 \
-		cargo build --quiet --locked --manifest-path "$work/Cargo.toml" --workspace --bin waifud --bin waifuctl --test wire
+		cargo build --quiet --locked --manifest-path "$work/Cargo.toml" --workspace --bin waifud --bin waifuctl
 	cp "$work"/target/debug/{waifud,waifuctl} "$work/programs"
 	mv "$work/programs" "$programs"
 fi

@@ -1,6 +1,5 @@
 //! A cluster of real daemons on the hosts of a lab, with access to their API through the typed client and `waifuctl`. Tests
 //! inject faults through the lab or through [`Cluster::daemon`].
-#![expect(clippy::expect_used, reason = "a test that misuses its cluster must fail at that point")]
 
 use crate::lab::{Host, Lab, Process, ShiftedClock, eventually, pause, program};
 use anyhow::{Context, Result, bail, ensure};

@@ -11,3 +11,4 @@ pub mod retry;
 pub mod shell;
 pub mod side_file;
 pub mod text;
+pub mod tls;

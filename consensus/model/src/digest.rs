@@ -68,19 +68,27 @@ macro_rules! digest {
 
 digest!(
     /// BLAKE3 of some bytes: identifies a template version, a state or a request body.
-    Blake3, "BLAKE3", 32
+    Blake3,
+    "BLAKE3",
+    32
 );
 digest!(
     /// SHA-256 of some bytes: published by distributions for their images, and used to pin the cluster's CA.
-    Sha256, "SHA-256", 32
+    Sha256,
+    "SHA-256",
+    32
 );
 digest!(
     /// SHA-512 of some bytes: published by Debian and Alpine for their images.
-    Sha512, "SHA-512", 64
+    Sha512,
+    "SHA-512",
+    64
 );
 digest!(
     /// SHA-256 of a node certificate's subject public key info (RFC 7469 pins are the same value).
-    Fingerprint, "key fingerprint", 32
+    Fingerprint,
+    "key fingerprint",
+    32
 );
 
 impl Blake3 {

@@ -81,36 +81,60 @@ const fn positive(random: u64) -> u64 {
 
 id!(
     /// A node of the cluster, for as long as it is a member. A machine that joins again gets a new id.
-    NodeId(u64), "a node id (16 hex digits)", |t| parse_hex16(t).map(NodeId), |n, f| write!(f, "{n:016x}")
+    NodeId(u64),
+    "a node id (16 hex digits)",
+    |t| parse_hex16(t).map(NodeId),
+    |n, f| write!(f, "{n:016x}")
 );
 id!(
     /// A join token or an API token. The id is public, the secret is not.
-    TokenId(u64), "a token id (16 hex digits)", |t| parse_hex16(t).map(TokenId), |n, f| write!(f, "{n:016x}")
+    TokenId(u64),
+    "a token id (16 hex digits)",
+    |t| parse_hex16(t).map(TokenId),
+    |n, f| write!(f, "{n:016x}")
 );
 id!(
     /// A long job of a node, such as a download.
-    TaskId(u64), "a task id (16 hex digits)", |t| parse_hex16(t).map(TaskId), |n, f| write!(f, "{n:016x}")
+    TaskId(u64),
+    "a task id (16 hex digits)",
+    |t| parse_hex16(t).map(TaskId),
+    |n, f| write!(f, "{n:016x}")
 );
 id!(
     /// A snapshot of a VM. Unlike its name, the id is never used again.
-    SnapshotId(u64), "a snapshot id (16 hex digits)", |t| parse_hex16(t).map(SnapshotId), |n, f| write!(f, "{n:016x}")
+    SnapshotId(u64),
+    "a snapshot id (16 hex digits)",
+    |t| parse_hex16(t).map(SnapshotId),
+    |n, f| write!(f, "{n:016x}")
 );
 id!(
     /// A forward. The id follows from all its parts.
-    ForwardId(u64), "a forward id (16 hex digits)", |t| parse_hex16(t).map(ForwardId), |n, f| write!(f, "{n:016x}")
+    ForwardId(u64),
+    "a forward id (16 hex digits)",
+    |t| parse_hex16(t).map(ForwardId),
+    |n, f| write!(f, "{n:016x}")
 );
 id!(
     /// A rule of the firewall. The id follows from all its parts.
-    RuleId(u64), "a rule id (16 hex digits)", |t| parse_hex16(t).map(RuleId), |n, f| write!(f, "{n:016x}")
+    RuleId(u64),
+    "a rule id (16 hex digits)",
+    |t| parse_hex16(t).map(RuleId),
+    |n, f| write!(f, "{n:016x}")
 );
 id!(
     /// A VM. The id is also the name and the UUID of its libvirt domain. Its text always begins with `ec2`, because
     /// cloud-init detects EC2 by such a system UUID.
-    VmId(Uuid), "a VM id (a UUID that begins with ec2)", VmId::from_text, |u, f| write!(f, "{u}")
+    VmId(Uuid),
+    "a VM id (a UUID that begins with ec2)",
+    VmId::from_text,
+    |u, f| write!(f, "{u}")
 );
 id!(
     /// A cluster. Nodes of different clusters never communicate.
-    ClusterId(Uuid), "a cluster id (a UUID)", |t| Uuid::parse_str(t).ok().map(ClusterId), |u, f| write!(f, "{u}")
+    ClusterId(Uuid),
+    "a cluster id (a UUID)",
+    |t| Uuid::parse_str(t).ok().map(ClusterId),
+    |u, f| write!(f, "{u}")
 );
 
 impl ForwardId {

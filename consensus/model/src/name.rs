@@ -115,42 +115,60 @@ macro_rules! name {
 
 name!(
     /// A VM's name: one DNS label, unique in the cluster, because `<vm>.waifu.internal` resolves to it.
-    VmName, "VM", dots = false
+    VmName,
+    "VM",
+    dots = false
 );
 name!(
     /// A node's name: one DNS label, unique in the cluster.
-    NodeName, "node", dots = false
+    NodeName,
+    "node",
+    dots = false
 );
 name!(
     /// The name of a machine outside the cluster that may reach the guests: one DNS label, unique in the cluster.
-    PeerName, "peer", dots = false
+    PeerName,
+    "peer",
+    dots = false
 );
 name!(
     /// The name of a VM's data disk: one DNS label, unique in the VM.
-    DiskName, "disk", dots = false
+    DiskName,
+    "disk",
+    dots = false
 );
 name!(
     /// A template's name: like a DNS label, dots allowed (`ubuntu-24.04`). `@` separates it from a version.
-    TemplateName, "template", dots = true
+    TemplateName,
+    "template",
+    dots = true
 );
 
 name!(
     /// The name of a pool: one DNS label, unique on its node.
-    PoolName, "pool", dots = false
+    PoolName,
+    "pool",
+    dots = false
 );
 name!(
     /// The name of a snapshot: like a DNS label, dots allowed; unique in the VM.
-    SnapshotName, "snapshot", dots = true
+    SnapshotName,
+    "snapshot",
+    dots = true
 );
 
 name!(
     /// The name of a backup target: one DNS label, unique in the cluster.
-    TargetName, "target", dots = false
+    TargetName,
+    "target",
+    dots = false
 );
 
 name!(
     /// The name of a device: one DNS label, unique on its node.
-    DeviceName, "device", dots = false
+    DeviceName,
+    "device",
+    dots = false
 );
 
 /// A set of names as a setting has it: separated by commas.

@@ -105,7 +105,7 @@ pub fn next_subnet(
 /// The subnet for peers, which are machines outside the cluster. It is the last one, because next-fit reaches it
 /// last. None if the cluster has only one subnet, which its only node needs.
 pub fn peer_subnet(cidr: Ipv4Net, prefix: u8) -> Option<Ipv4Net> {
-    Some(subnet_of(cidr.broadcast(), prefix)).filter(|_| (cidr.prefix_len() + 1..=32).contains(&prefix))
+    (cidr.prefix_len() + 1..=32).contains(&prefix).then(|| subnet_of(cidr.broadcast(), prefix))
 }
 
 /// The node's own address in its subnet: the guests' gateway and name server.

@@ -11,6 +11,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::convert::Infallible;
 use waifud_model::{
     command::{Actor, Command, Reply, RequestKey},
     ids::NodeId,
@@ -21,7 +22,9 @@ use waifud_model::{
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("a message of Raft does not read")]
-    Raft(#[from] postcard::Error),
+    Raft(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
+    #[error("a message of Raft could not be encoded")]
+    EncodeRaft(#[from] postcard::SerializerError<Infallible, Infallible>),
     #[error("a proposal could not be encoded")]
     Encode(#[from] rmp_serde::encode::Error),
     #[error("a proposal does not read")]
@@ -51,7 +54,7 @@ pub(crate) type Answered<T> = Result<T, String>;
 pub(crate) type SnapshotAnswer = Answered<SnapshotResponse<Types>>;
 
 pub(crate) fn pack<T: Serialize>(message: &T) -> Result<Bytes, WireError> {
-    Ok(postcard::to_stdvec(message)?.into())
+    Ok(postcard::to_vec(message)?.into())
 }
 
 pub(crate) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {

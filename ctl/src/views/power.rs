@@ -33,7 +33,7 @@ impl Row for Step {
 
     fn cells(&self, _: &Style) -> Vec<Cell> {
         let names = |vms: &[VmName]| {
-            Cell::or_dash(Some(Vec::from_iter(vms.iter().map(VmName::as_str)).join(",")).filter(|_| !vms.is_empty()))
+            Cell::or_dash((!vms.is_empty()).then(|| Vec::from_iter(vms.iter().map(VmName::as_str)).join(",")))
         };
         let reason = Cell::or_dash(self.reason.as_ref());
         vec![self.name().into(), names(&self.moves), names(&self.restarts), names(&self.stays), reason]

@@ -85,7 +85,7 @@ impl Certificate {
 
     pub(crate) fn is_signed_by(&self, ca: &CertificateDer<'_>) -> Result<bool, CertificateError> {
         let anchor = webpki_anchor(ca)?;
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = waifud_common::tls::provider();
         let chain = rustls::server::ParsedCertificate::try_from(&self.der).map_err(|_| CertificateError::Form)?;
         // Checked at a time when the certificate is valid, because this is about the signature and not about its
         // expiry.

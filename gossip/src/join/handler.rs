@@ -14,6 +14,7 @@ use crate::{
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
+    convert::Infallible,
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
@@ -131,7 +132,7 @@ enum ExchangeError {
     #[error("the answer could not be finished")]
     Closed(#[from] quinn::ClosedStream),
     #[error("the answer could not be encoded")]
-    Encode(#[from] postcard::Error),
+    Encode(#[from] postcard::SerializerError<Infallible, Infallible>),
 }
 
 async fn exchange(connection: &quinn::Connection, handler: &dyn JoinHandler) -> Result<(), ExchangeError> {
@@ -143,7 +144,7 @@ async fn exchange(connection: &quinn::Connection, handler: &dyn JoinHandler) -> 
             Answer::Refused(refusal)
         }
     };
-    send.write_all(&postcard::to_stdvec(&answer)?).await?;
+    send.write_all(&postcard::to_vec(&answer)?).await?;
     send.finish()?;
     // The connection is closed after this returns. Closing it before the answer has arrived would lose the answer.
     let _ = timeout(FETCH_TIMEOUT, send.stopped()).await;
@@ -188,7 +189,7 @@ async fn decide(
     }
     let welcome = Welcome { node: admitted, certificate, ca: ca.certificate().to_vec(), peers, extra };
     let unavailable = |e: &dyn std::fmt::Display| JoinRefusal::Unavailable(e.to_string());
-    let welcome = postcard::to_stdvec(&welcome).map_err(|e| unavailable(&e))?;
+    let welcome = postcard::to_vec(&welcome).map_err(|e| unavailable(&e))?;
     let proof = proof::prove(connection, Direction::Welcome, &key, &welcome).map_err(|e| unavailable(&e))?;
     tracing::info!(node = %admitted, name = %applicant.name, address = %applicant.advertise, "a node joined");
     Ok(Answer::Admitted { proof, welcome })

@@ -6,7 +6,7 @@
 
 use crate::{
     identity::{Certificate, pin},
-    peers::{JOIN_ALPN, ServerCheck, Verifier, client_transport, provider},
+    peers::{JOIN_ALPN, ServerCheck, Verifier, client_transport},
 };
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::{
@@ -19,6 +19,7 @@ use rustls::{
     version::TLS13,
 };
 use std::sync::Arc;
+use waifud_common::tls::provider;
 use waifud_model::{digest::Sha256, ids::ClusterId};
 
 /// The TLS configuration for connecting with a token.

@@ -13,6 +13,7 @@ use crate::{
 };
 use rustls::AlertDescription;
 use std::{
+    convert::Infallible,
     fmt, io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
@@ -88,7 +89,7 @@ pub enum JoinError {
     #[error("no UDP socket could be opened")]
     Socket(#[from] io::Error),
     #[error("the request to join cannot be encoded")]
-    Encode(#[from] postcard::Error),
+    Encode(#[from] postcard::SerializerError<Infallible, Infallible>),
 }
 
 /// Prints one line for each address.
@@ -109,7 +110,7 @@ pub async fn redeem(token: &JoinToken, joining_node: &JoiningNode, key: &NodeKey
         capacity: joining_node.capacity.clone(),
         signing_request: key.signing_request()?,
     };
-    let facts = postcard::to_stdvec(&facts)?;
+    let facts = postcard::to_vec(&facts)?;
     let config = pinned::client_config(token.ca_pin(), token.cluster())?;
     let mut attempts = Vec::new();
     for addr in token.addresses() {
@@ -157,7 +158,7 @@ async fn attempt(
     let proof = proof::prove(&connection, Direction::Request, &token.key(), facts)
         .map_err(|e| AttemptError::Ended(e.to_string()))?;
     let request = Request { token: token.id(), proof, facts: facts.to_vec() };
-    let request = postcard::to_stdvec(&request).map_err(|e| AttemptError::Ended(e.to_string()))?;
+    let request = postcard::to_vec(&request).map_err(|e| AttemptError::Ended(e.to_string()))?;
     let answer = match timeout(ANSWER_TIMEOUT, ask(&connection, &request)).await {
         Ok(Some(answer)) => answer,
         Ok(None) => return Err(AttemptError::Ended(close_reason(&connection))),

@@ -8,11 +8,12 @@ use super::{
 };
 use crate::{
     identity::{Ca, Identity, NodeKey, NodePublicKey},
-    peers::{JOIN_ALPN, provider},
+    peers::JOIN_ALPN,
     table::{Peer, PeerTable},
 };
 use quinn::crypto::rustls::QuicServerConfig;
 use std::{net::Ipv4Addr, sync::Arc, time::SystemTime};
+use waifud_common::tls::provider;
 use waifud_model::{
     ids::{ClusterId, NodeId, TokenId},
     node::{Arch, Capacity},
@@ -48,8 +49,8 @@ async fn say_yes(endpoint: quinn::Endpoint, ca: Ca) {
     };
     // Sends the joining machine's own proof back, which must not be accepted as an answer.
     let proof: [u8; PROOF_LEN] = request.proof;
-    let answer = Answer::Admitted { proof, welcome: postcard::to_stdvec(&welcome).unwrap() };
-    send.write_all(&postcard::to_stdvec(&answer).unwrap()).await.unwrap();
+    let answer = Answer::Admitted { proof, welcome: postcard::to_vec(&welcome).unwrap() };
+    send.write_all(&postcard::to_vec(&answer).unwrap()).await.unwrap();
     send.finish().unwrap();
     connection.closed().await;
 }

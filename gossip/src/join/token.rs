@@ -75,7 +75,7 @@ impl JoinToken {
     /// The text form. It contains the secret: show it only once, and never log it.
     pub fn to_text(&self) -> String {
         // Serializing plain values into memory does not fail. An empty token would be refused as mistyped.
-        let mut bytes = postcard::to_stdvec(&self.0).unwrap_or_default();
+        let mut bytes = postcard::to_vec(&self.0).unwrap_or_default();
         bytes.extend_from_slice(&checksum(&bytes));
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }

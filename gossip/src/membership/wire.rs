@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
-use std::net::SocketAddr;
+use std::{convert::Infallible, net::SocketAddr};
 use waifud_model::ids::NodeId;
 
 /// Magic number and version.
@@ -21,7 +21,9 @@ const NODES_MAX: usize = 4_096;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WireError {
     #[error("the frame does not read")]
-    Frame(#[from] postcard::Error),
+    Frame(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
+    #[error("the frame could not be encoded")]
+    Encode(#[from] postcard::SerializerError<Infallible, Infallible>),
     #[error("chitchat's message does not read: {0}")]
     Message(anyhow::Error),
     #[error("the message contains {0} nodes")]
@@ -71,7 +73,7 @@ pub(super) fn encode_raw(mut rest: &[u8]) -> Result<Bytes, WireError> {
     let head = <[u8; HEAD_LEN]>::deserialize(&mut rest).map_err(WireError::Message)?;
     let kind = u8::deserialize(&mut rest).map_err(WireError::Message)?;
     let digest = if has_digest(kind) { read_digest(&mut rest).map_err(WireError::Message)? } else { Vec::new() };
-    Ok(postcard::to_stdvec(&Frame { head, kind, digest, rest })?.into())
+    Ok(postcard::to_vec(&Frame { head, kind, digest, rest })?.into())
 }
 
 /// Decodes a message and removes the nodes from its digest for which `keep` returns false. chitchat ignores data

@@ -44,7 +44,6 @@ pub use unknown_nodes::{UnknownNode, UnknownNodes};
 
 pub(crate) use protocol::JOIN_ALPN;
 pub(crate) use server_check::{ServerCheck, Verifier};
-pub(crate) use tls::provider;
 pub(crate) use transport::client_transport;
 
 use crate::{

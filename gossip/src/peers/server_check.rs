@@ -1,6 +1,5 @@
 //! Verifies the node at the other end of an outgoing connection. Only the check of its certificate differs between uses.
 
-use super::provider;
 use rustls::{
     DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -8,6 +7,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::fmt::Debug;
+use waifud_common::tls::provider;
 
 pub(crate) trait ServerCheck: Debug + Send + Sync {
     fn check(

@@ -29,7 +29,6 @@ use rustix::{
 use rustls::{
     RootCertStore,
     client::{Resumption, WebPkiServerVerifier},
-    crypto::CryptoProvider,
     server::{NoServerSessionStorage, WebPkiClientVerifier},
     version::TLS13,
 };
@@ -39,6 +38,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use waifud_common::tls::provider;
 
 /// Most incoming connections that may wait to be accepted; QUIC itself refuses more.
 const INCOMING_MAX: usize = 256;
@@ -48,11 +48,6 @@ const INCOMING_BUFFER: u64 = 4 << 10;
 const INCOMING_BUFFER_TOTAL: u64 = 256 << 10;
 /// How long a client may take to prove its address.
 const RETRY_LIFETIME: Duration = Duration::from_secs(5);
-
-/// The cryptography provider. It is named explicitly, because the default of the process could be any.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
 
 fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, rustls::Error> {
     let mut roots = RootCertStore::empty();

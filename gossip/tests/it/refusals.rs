@@ -54,13 +54,13 @@ impl ServerCertVerifier for Gullible {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
+        waifud_common::tls::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
 /// A client without a certificate.
 pub(crate) fn stranger_config(alpn: &[u8]) -> quinn::ClientConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = waifud_common::tls::provider();
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -129,7 +129,7 @@ fn client_certificate_of_another_ca_is_refused() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let one = cluster.member(1);
     let (chain, key) = chain_of(&other.identity(id(2), NodeKey::generate().unwrap()));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = waifud_common::tls::provider();
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

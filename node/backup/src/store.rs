@@ -6,8 +6,6 @@
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, fmt, io, mem, ops::Range, os::unix::fs::FileExt, time::Duration};
 
-use jiff::Timestamp;
-
 use crate::{
     BackupError, Control, Repository, Result, Stored,
     parallel::in_order,
@@ -18,7 +16,7 @@ use crate::{
         is_zero,
         lock::Lock,
         pack::{Compression, Packer},
-        rustic::{self, File, Snapshot},
+        rustic::{self, File, Snapshot, Timestamp},
     },
     storage::Kind,
 };

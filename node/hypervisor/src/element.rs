@@ -3,7 +3,7 @@
 
 use super::error::Cause;
 use quick_xml::{
-    Reader,
+    Reader, XmlVersion,
     escape::{escape, unescape},
     events::{BytesStart, Event},
 };
@@ -54,11 +54,11 @@ impl Element {
     }
 
     fn of(tag: &BytesStart<'_>) -> Result<Self, quick_xml::Error> {
-        let mut element = Self::new(&String::from_utf8_lossy(tag.name().as_ref()));
+        let mut element = Self::new(tag.name().as_ref());
         for attribute in tag.attributes() {
             let attribute = attribute?;
-            let name = String::from_utf8_lossy(attribute.key.as_ref()).into_owned();
-            element.attributes.push((name, attribute.unescape_value()?.into_owned()));
+            let value = attribute.normalized_value(XmlVersion::Implicit1_0)?;
+            element.attributes.push((attribute.key.as_ref().to_owned(), value.into_owned()));
         }
         Ok(element)
     }
@@ -66,9 +66,9 @@ impl Element {
     fn push_text(&mut self, event: &Event<'_>) {
         let text = self.children.last_mut().map_or(&mut self.text, |last| &mut last.tail);
         match event {
-            Event::Text(part) => text.push_str(&String::from_utf8_lossy(part)),
-            Event::GeneralRef(name) => text.extend(["&", &String::from_utf8_lossy(name), ";"]),
-            Event::CData(part) => text.push_str(&escape(String::from_utf8_lossy(part))),
+            Event::Text(part) => text.push_str(part),
+            Event::GeneralRef(name) => text.extend(["&", name, ";"]),
+            Event::CData(part) => text.push_str(&escape(&**part)),
             _ => {}
         }
     }

@@ -4,7 +4,7 @@
 
 use super::{error::Cause, live::Boot};
 use quick_xml::{
-    Reader,
+    Reader, XmlVersion,
     events::{BytesStart, Event},
 };
 use std::{
@@ -134,7 +134,7 @@ impl Mark {
         let mut reader = Reader::from_str(xml);
         loop {
             match reader.read_event().map_err(|e| Cause::new(e.to_string()))? {
-                Event::Start(tag) | Event::Empty(tag) if tag.local_name().as_ref() == b"domain" => {
+                Event::Start(tag) | Event::Empty(tag) if tag.local_name().as_ref() == "domain" => {
                     return Self::from_tag(&tag);
                 }
                 Event::Eof => return Err(Cause::new("there is no mark")),
@@ -184,7 +184,7 @@ impl Mark {
 }
 
 fn attribute<T: FromStr>(tag: &BytesStart<'_>, name: &str) -> Option<T> {
-    tag.try_get_attribute(name).ok()??.unescape_value().ok()?.parse().ok()
+    tag.try_get_attribute(name).ok()??.normalized_value(XmlVersion::Implicit1_0).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -154,7 +154,7 @@ pub(super) fn missing_panel() -> Finding {
         Check::Panel,
         "this waifud was built without the web panel, because npm was missing or failed",
         "browsers get only a notice from this node; the API and waifuctl work",
-        "apt install npm, repeat your cargo install with --force, and systemctl restart waifud",
+        "install Node.js 26, repeat your cargo install with --force, and systemctl restart waifud",
     )
 }
 

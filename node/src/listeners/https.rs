@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::{
     ServerConfig,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -78,7 +78,7 @@ impl Acceptors {
         table: PeerTableWatch,
         tailscale: TailscaleCertificate,
     ) -> Result<Self, HttpsError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = waifud_common::tls::provider();
         let signed = Arc::new(Signed::new(provider.clone(), cas, floating.clone(), node.clone(), table, tailscale)?);
         let acceptor = |is_at_floating| {
             let mut server = ServerConfig::builder_with_provider(provider.clone())

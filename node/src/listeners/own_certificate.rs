@@ -4,7 +4,6 @@ use crate::config::Config;
 use parking_lot::Mutex;
 use rustls::{
     client::verify_server_name,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
     server::ParsedCertificate,
     sign::CertifiedKey,
@@ -100,6 +99,6 @@ pub(crate) fn read([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey
     let chain =
         chain.filter(|chain| !chain.is_empty()).ok_or_else(|| Unusable::Pem(certificate.clone(), "certificate"))?;
     let private = PrivateKeyDer::from_pem_slice(&text(key)?).map_err(|_| Unusable::Pem(key.clone(), "private key"))?;
-    let pair = CertifiedKey::from_der(chain, private, &ring::default_provider());
+    let pair = CertifiedKey::from_der(chain, private, &waifud_common::tls::provider());
     pair.map(Arc::new).map_err(|error| Unusable::Pair(key.clone(), error))
 }

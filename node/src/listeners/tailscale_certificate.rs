@@ -2,7 +2,6 @@
 
 use parking_lot::Mutex;
 use rustls::{
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     sign::CertifiedKey,
 };
@@ -30,8 +29,11 @@ impl TailscaleCertificate {
         let found = match tailscale.certificate().await? {
             Some((name, pem)) => {
                 let chain = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>()?;
-                let key =
-                    CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pem)?, &ring::default_provider())?;
+                let key = CertifiedKey::from_der(
+                    chain,
+                    PrivateKeyDer::from_pem_slice(&pem)?,
+                    &waifud_common::tls::provider(),
+                )?;
                 Some((name, Arc::new(key)))
             }
             None => None,

@@ -1,5 +1,5 @@
-// A real OpenID Connect provider for the suite `sso`: oidc-provider over HTTPS, with a CA of its own. Its version 8 is the
-// last that runs on Debian 12's Node.js. As by its default, names and groups are only in userinfo, not in the ID token.
+// A real OpenID Connect provider for the suite `sso`: oidc-provider over HTTPS, with a CA of its own. As by its default,
+// names and groups are only in userinfo, not in the ID token.
 import { execFileSync } from "node:child_process";
 import { generateKeyPairSync, randomUUID } from "node:crypto";
 import { once } from "node:events";

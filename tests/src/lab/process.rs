@@ -98,13 +98,12 @@ impl Drop for Process {
     }
 }
 
-/// The path of a program of this workspace, for [`super::Host::spawn`]. It is in the directory of the running test or its
-/// parent. For a test, cargo builds only the programs of the test's own crate.
+/// The path of a program of this workspace, for [`super::Host::spawn`]. It is in the nearest directory above the running
+/// test. For a test, cargo builds only the programs of the test's own crate.
 pub fn program(name: &str) -> Result<PathBuf> {
     let test = std::env::current_exe().context("this program has no path")?;
-    let beside = test.ancestors().skip(1).take(2).map(|directory| directory.join(name));
-    let found = beside.into_iter().find(|path| path.is_file());
-    found.with_context(|| format!("{name} is not in the directory of {}: run tests/lab/build.sh", test.display()))
+    let found = test.ancestors().skip(1).map(|directory| directory.join(name)).find(|path| path.is_file());
+    found.with_context(|| format!("{name} is in no directory above {}: run tests/lab/build.sh", test.display()))
 }
 
 fn first_child(pid: i32) -> Option<i32> {

@@ -1,7 +1,6 @@
 //! Tests with real daemons on hosts without guests: what a cluster must survive, with one file for each kind of problem.
 //!
 //! VMs never boot here, because libvirt's test driver simulates them. Tests with real guests are in `tests/guests`.
-#![expect(clippy::expect_used, reason = "these are tests, though not marked as such for the lint")]
 
 mod alerts;
 mod apply;

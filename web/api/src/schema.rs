@@ -49,7 +49,17 @@ macro_rules! enum_schema {
 enum_schema!(
     /// [`waifud_model::observed::VmState`].
     VmState = waifud_model::observed::VmState {
-        Pending, Fetching, Preparing, Running, Paused, Stopping, Stopped, Crashed, Failed, Deleting, Unknown
+        Pending,
+        Fetching,
+        Preparing,
+        Running,
+        Paused,
+        Stopping,
+        Stopped,
+        Crashed,
+        Failed,
+        Deleting,
+        Unknown
     }
 );
 enum_schema!(
@@ -99,7 +109,15 @@ enum_schema!(
 enum_schema!(
     /// [`waifud_model::event::EventKind`].
     EventKind = waifud_model::event::EventKind {
-        Created, Changed, Deleting, Deleted, Started, Stopped, Crashed, Failed, Opened
+        Created,
+        Changed,
+        Deleting,
+        Deleted,
+        Started,
+        Stopped,
+        Crashed,
+        Failed,
+        Opened
     }
 );
 enum_schema!(

@@ -30,7 +30,7 @@ pub fn guess(disk: &[u8]) -> (Firmware, &'static str) {
                 |entry: &[u8]| entry.starts_with(BIOS_BOOT) || little_endian(entry, 48, 8) & LEGACY_BOOTABLE != 0;
             (entries.clone().any(|entry| entry.starts_with(EFI_SYSTEM)), has_code && entries.any(is_for_bios))
         }
-        None => (mbr[446..510].chunks_exact(16).any(|entry| entry[4] == MBR_EFI_SYSTEM), has_code),
+        None => (mbr[446..510].as_chunks::<16>().0.iter().any(|entry| entry[4] == MBR_EFI_SYSTEM), has_code),
     };
     match (has_efi, boots_from_bios) {
         (true, false) => (Firmware::Uefi, "the disk has an EFI partition, and no boot loader for a BIOS"),

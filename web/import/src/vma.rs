@@ -61,11 +61,11 @@ pub(super) fn visit(file: &Span, mut visit: impl FnMut(u8, u64, &[u8]) -> Result
     let mut disks: BTreeMap<_, _> = disks.map(|(name, &(id, size))| (id, (name, size, Seen::default()))).collect();
     let mut data = vec![0; CLUSTER];
     while let Some(extent) = reader.extent(&header)? {
-        for entry in extent[40..].chunks_exact(8).filter(|entry| entry[3] != 0) {
+        for entry in extent[40..].as_chunks::<8>().0.iter().filter(|entry| entry[3] != 0) {
             let (mask, id, number) = (big_endian(entry, 0, 2), entry[3], big_endian(entry, 4, 4));
             let stored = if mask == 0 { &mut [][..] } else { &mut data[..] };
-            for (bit, block) in stored.chunks_exact_mut(BLOCK).enumerate() {
-                if mask >> bit & 1 == 1 { reader.fill(block)? } else { block.copy_from_slice(&[0; BLOCK]) }
+            for (bit, block) in stored.as_chunks_mut::<BLOCK>().0.iter_mut().enumerate() {
+                if mask >> bit & 1 == 1 { reader.fill(block)? } else { block.fill(0) }
             }
             let Some((name, size, seen)) = disks.get_mut(&id) else { continue };
             let at = number * CLUSTER as u64;

@@ -38,9 +38,9 @@ impl Element {
                     let closed = std::mem::replace(&mut open, parents.pop().ok_or("an element ends twice")?);
                     open.children.push(closed);
                 }
-                Event::Text(part) => open.text.push_str(&part.decode()?),
-                Event::CData(part) => open.text.push_str(&part.decode()?),
-                Event::GeneralRef(name) => open.text.push_str(&unescape(&format!("&{};", name.decode()?))?),
+                Event::Text(part) => open.text.push_str(&part),
+                Event::CData(part) => open.text.push_str(&part),
+                Event::GeneralRef(name) => open.text.push_str(&unescape(&format!("&{};", &*name))?),
                 Event::Eof if parents.is_empty() => return Ok(open),
                 Event::Eof => return Err(format!("it ends inside <{}>", open.name).into()),
                 _ => {}
@@ -49,13 +49,12 @@ impl Element {
     }
 
     fn begin(start: &BytesStart<'_>) -> Result<Self, Box<dyn Error>> {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let mut element = Self { name: text(start.local_name().as_ref()), ..Self::default() };
+        let mut element = Self { name: start.local_name().as_ref().to_owned(), ..Self::default() };
         // The check for duplicates takes quadratic time.
         for attribute in start.attributes().with_checks(false) {
             let attribute = attribute?;
-            let value = unescape(&text(&attribute.value))?.into_owned();
-            element.attributes.insert(text(attribute.key.local_name().as_ref()), value);
+            let value = unescape(&attribute.value)?.into_owned();
+            element.attributes.insert(attribute.key.local_name().as_ref().to_owned(), value);
         }
         Ok(element)
     }

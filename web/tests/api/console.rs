@@ -192,8 +192,8 @@ async fn console_session_without_quorum_is_logged_locally() {
 async fn console_closes_when_the_client_disconnects() {
     let cluster = start().await;
     let open_on = |n: usize| cluster.nodes[n].consoles.open.load(Ordering::SeqCst);
-    for through in 0..2 {
-        let mut socket = open(&cluster.nodes[through], "/api/v1/vms/vm-1/console").await;
+    for (through, node) in cluster.nodes[..2].iter().enumerate() {
+        let mut socket = open(node, "/api/v1/vms/vm-1/console").await;
         next(&mut socket).await;
         assert_eq!(open_on(1), 1);
         drop(socket);

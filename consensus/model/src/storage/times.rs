@@ -157,7 +157,7 @@ mod tests {
         let next = |_| {
             now = times.after(every, &zone, now);
             assert_eq!(times.until(every, &zone, now).next(), Some(now));
-            instant(now).to_zoned(zone.clone()).strftime("%m-%d %H:%M%:z").to_string().replace(":00", "")
+            instant(now).to_zoned_datetime(zone.clone()).strftime("%m-%d %H:%M%:z").to_string().replace(":00", "")
         };
         Vec::from_iter((0..count).map(next)).join(", ")
     }

@@ -39,7 +39,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &LeaseCommand) -> Result<Vm, S
             let why = migrations::cut(why);
             let old = vm.moves.lease.take().unwrap_or(Lease { number, standing: Standing::Held, since: work.now });
             let ended = Lease { number, ..old }.ended(Standing::Ended(why.to_owned()), work.now);
-            vm.moves.lease = Some(ended).filter(|_| !vm.spec.failover.is_manual());
+            vm.moves.lease = (!vm.spec.failover.is_manual()).then_some(ended);
             migrations::write(work, &vm, Changes::none().text("unprotected", why)).map(|()| vm)
         }
         LeaseCommand::FailOver { vm: id, number, ref point, lost, expect, any_platform } => {

@@ -48,8 +48,7 @@ impl Reference {
                 vm.moves.lease = Some(held);
             }
             LeaseCommand::End { why, .. } if number >= last => {
-                vm.moves.lease =
-                    Some(Lease { number, ..old.unwrap_or(held) }).filter(|_| !vm.spec.failover.is_manual());
+                vm.moves.lease = (!vm.spec.failover.is_manual()).then(|| Lease { number, ..old.unwrap_or(held) });
                 self.end_lease(&mut vm, why);
             }
             // These logs have a round every minute.

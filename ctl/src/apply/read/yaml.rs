@@ -104,15 +104,15 @@ impl Reader<'_> {
         let first_line = span.start.line();
         let at = span.start.byte_offset().unwrap_or(0);
         match event {
-            Event::DocumentStart(..) => {
+            Event::DocumentStart { .. } => {
                 self.lines.clear();
                 self.written.clear();
                 self.anchors.clear();
                 self.resolved.clear();
             }
-            Event::Scalar(source, style, anchor, tag) => {
+            Event::Scalar { value: source, style, anchor_id: anchor, tag, .. } => {
                 let tag = tag.as_ref().map(|tag| tag.suffix());
-                let is_text = style != ScalarStyle::Plain || tag == Some("str");
+                let is_text = !matches!(style, ScalarStyle::Plain { .. }) || tag == Some("str");
                 let text = self.needs_text(anchor).then(|| on_one_line(&source, is_text, tag == Some("binary")));
                 let value = if is_text { Value::String(source.to_string()) } else { plain(&source) };
                 if !value.is_string() {
@@ -120,8 +120,8 @@ impl Reader<'_> {
                 }
                 self.node(Node { value, anchor, at, first_line, last_line: last_line(span), text })?;
             }
-            Event::Alias(id) => {
-                let Some(Anchored { value, at: anchor_at, text }) = self.anchors.get(&id).cloned() else {
+            Event::Alias { anchor_id, .. } => {
+                let Some(Anchored { value, at: anchor_at, text }) = self.anchors.get(&anchor_id).cloned() else {
                     return Err(self.fault(first_line, "an alias to a value that is not complete yet"));
                 };
                 self.values += count(&value);
@@ -134,12 +134,14 @@ impl Reader<'_> {
                 };
                 self.node(Node { value, anchor: 0, at, first_line, last_line: first_line, text: Some(text) })?;
             }
-            Event::SequenceStart(style, anchor, _) => self.begin(Filling::Sequence(Vec::new()), style, anchor, span)?,
-            Event::MappingStart(style, anchor, _) => {
-                let into = Filling::Mapping { map: Map::new(), key: None, merged: Map::new() };
-                self.begin(into, style, anchor, span)?;
+            Event::SequenceStart { style, anchor_id, .. } => {
+                self.begin(Filling::Sequence(Vec::new()), style, anchor_id, span)?
             }
-            Event::SequenceEnd | Event::MappingEnd => self.end(span)?,
+            Event::MappingStart { style, anchor_id, .. } => {
+                let into = Filling::Mapping { map: Map::new(), key: None, merged: Map::new() };
+                self.begin(into, style, anchor_id, span)?;
+            }
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end(span)?,
             _ => {}
         }
         Ok(())

@@ -11,7 +11,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use jiff::{Timestamp, tz::TimeZone};
+pub(crate) use rustic_core::jiff::Timestamp;
+use rustic_core::jiff::tz::TimeZone;
 use rustic_core::{
     BytesList, ConfigOptions, Credentials, ErrorKind, FileType, KeyOptions, LimitOption, OpenStatus, PruneOptions,
     ReadBackend, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, WriteBackend,

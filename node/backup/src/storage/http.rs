@@ -2,7 +2,7 @@
 //!
 //! Its errors never contain a request's URL, because the URLs of S3 and of webhooks are secrets.
 
-use std::{convert::Infallible, ops::Range, sync::Arc, time::Duration};
+use std::{convert::Infallible, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -27,7 +27,7 @@ const PIECE: usize = 64 << 10;
 
 /// A client for `url`. It trusts the certificates in `ca` if there are any, and otherwise those of the host.
 pub(crate) fn client(url: &Url, ca: Option<&str>) -> Result<Client, String> {
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let tls = rustls::ClientConfig::builder_with_provider(waifud_common::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| format!("could not set up TLS: {error}"))?;
     let tls = match ca {

@@ -126,8 +126,9 @@ impl Backend for S3 {
             result => return result.map(drop),
         }
         let create = self.bucket.create_bucket(&self.credentials);
+        let body = create.body().map_err(|error| BackupError::Location(format!("the region is invalid: {error}")))?;
         let request = self.http.request(Method::PUT, create.sign(SIGNED_FOR));
-        self.accepted(self.http.upload(request, create.body().into(), &watchdog).await?).map(drop)
+        self.accepted(self.http.upload(request, body.into(), &watchdog).await?).map(drop)
     }
 
     async fn list(&self, kind: Kind, watchdog: Watchdog) -> Result<Vec<(String, u64)>> {

@@ -210,7 +210,7 @@ fn prune_may_fail_at_any_request() {
     let budget = left.clone();
     let (dir, _server, repository) = behind(quick(), move |_, request| {
         let counted = !request.path.starts_with("/locks/");
-        let spent = counted && budget.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_err();
+        let spent = counted && budget.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_err();
         spent.then(|| Reply::Status(401, Vec::new()))
     });
     let control = Control::default();

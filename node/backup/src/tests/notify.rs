@@ -134,7 +134,7 @@ fn mail_with_tls_needs_a_trusted_server() {
     for (scheme, identity, accepted) in
         [("smtps", &trusted, true), ("smtp+starttls", &trusted, true), ("smtps", &unknown, false)]
     {
-        let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = rustls::ServerConfig::builder_with_provider(waifud_common::tls::provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -6,7 +6,7 @@ use super::{
     session::{Result, Session, failed},
 };
 use crate::{Cause, HypervisorError};
-use quick_xml::events::Event;
+use quick_xml::{XmlVersion, events::Event};
 use std::{collections::BTreeSet, path::PathBuf};
 use virt::{error::ErrorNumber, sys};
 
@@ -35,11 +35,13 @@ fn sources(xml: &str) -> std::result::Result<BTreeSet<PathBuf>, Cause> {
     let mut in_disk = false;
     loop {
         match reader.read_event() {
-            Ok(Event::Start(tag)) if tag.local_name().as_ref() == b"disk" => in_disk = true,
-            Ok(Event::End(tag)) if tag.local_name().as_ref() == b"disk" => in_disk = false,
-            Ok(Event::Start(tag) | Event::Empty(tag)) if in_disk && tag.local_name().as_ref() == b"source" => {
+            Ok(Event::Start(tag)) if tag.local_name().as_ref() == "disk" => in_disk = true,
+            Ok(Event::End(tag)) if tag.local_name().as_ref() == "disk" => in_disk = false,
+            Ok(Event::Start(tag) | Event::Empty(tag)) if in_disk && tag.local_name().as_ref() == "source" => {
                 let file = tag.try_get_attribute("file").ok().flatten();
-                files.extend(file.and_then(|file| Some(PathBuf::from(file.unescape_value().ok()?.as_ref()))));
+                files.extend(file.and_then(|file| {
+                    Some(PathBuf::from(file.normalized_value(XmlVersion::Implicit1_0).ok()?.as_ref()))
+                }));
             }
             Ok(Event::Eof) => return Ok(files),
             Ok(_) => {}

@@ -372,11 +372,11 @@ pub(super) fn has_agent(xml: &str) -> bool {
     let mut reader = quick_xml::Reader::from_str(xml);
     loop {
         match reader.read_event() {
-            Ok(Event::Start(tag) | Event::Empty(tag)) if tag.local_name().as_ref() == b"target" => {
-                let is = |name: &str, value: &[u8]| {
+            Ok(Event::Start(tag) | Event::Empty(tag)) if tag.local_name().as_ref() == "target" => {
+                let is = |name: &str, value: &str| {
                     tag.try_get_attribute(name).ok().flatten().is_some_and(|a| a.value.as_ref() == value)
                 };
-                if is("name", b"org.qemu.guest_agent.0") && is("state", b"connected") {
+                if is("name", "org.qemu.guest_agent.0") && is("state", "connected") {
                     return true;
                 }
             }

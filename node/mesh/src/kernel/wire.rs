@@ -13,7 +13,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, 
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_wireguard::{
     WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute, WireguardCmd,
-    WireguardMessage, WireguardPeer, WireguardPeerAttribute,
+    WireguardMessage, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags as Flags,
 };
 use tokio::task::JoinHandle;
 
@@ -21,11 +21,6 @@ use super::plan::{Change, Seen};
 use crate::config::{MeshConfig, PeerConfig};
 use crate::error::MeshError;
 use crate::key::PublicKey;
-
-// linux/wireguard.h, `enum wgpeer_flag`.
-const REMOVE_ME: u32 = 1 << 0;
-const REPLACE_ALLOWED_IPS: u32 = 1 << 1;
-const UPDATE_ONLY: u32 = 1 << 2;
 
 /// How many networks fit into one message: 32 bytes each, far below the limit of 64 KiB for an attribute.
 const NETWORKS_A_MESSAGE: usize = 500;
@@ -199,13 +194,12 @@ fn write_peer(change: &Change) -> Vec<WireguardPeer> {
     use WireguardPeerAttribute as Attribute;
     match change {
         Change::Remove(key) => {
-            vec![WireguardPeer(vec![Attribute::PublicKey(*key.as_bytes()), Attribute::Flags(REMOVE_ME)])]
+            vec![WireguardPeer(vec![Attribute::PublicKey(*key.as_bytes()), Attribute::Flags(Flags::RemoveMe)])]
         }
         Change::Set { key, update, endpoint, keepalive, allowed_ips } => {
-            let mut flags = if *update { UPDATE_ONLY } else { 0 };
-            if allowed_ips.is_some() {
-                flags |= REPLACE_ALLOWED_IPS;
-            }
+            let mut flags = Flags::empty();
+            flags.set(Flags::UpdateOnly, *update);
+            flags.set(Flags::ReplaceAllowedIps, allowed_ips.is_some());
             let mut first = vec![Attribute::PublicKey(*key.as_bytes()), Attribute::Flags(flags)];
             first.extend(endpoint.map(Attribute::Endpoint));
             first.extend(keepalive.map(Attribute::PersistentKeepalive));
@@ -215,7 +209,7 @@ fn write_peer(change: &Change) -> Vec<WireguardPeer> {
                 .map(|piece| Attribute::AllowedIps(piece.iter().map(write_network).collect()));
             first.extend(pieces.next());
             let further = pieces.map(|piece| {
-                WireguardPeer(vec![Attribute::PublicKey(*key.as_bytes()), Attribute::Flags(UPDATE_ONLY), piece])
+                WireguardPeer(vec![Attribute::PublicKey(*key.as_bytes()), Attribute::Flags(Flags::UpdateOnly), piece])
             });
             std::iter::once(WireguardPeer(first)).chain(further).collect()
         }
@@ -240,8 +234,8 @@ mod tests {
             allowed_ips: Some(networks.clone()),
         });
         assert_eq!(messages.len(), 3);
-        assert!(messages[0].0.contains(&WireguardPeerAttribute::Flags(REPLACE_ALLOWED_IPS)));
-        assert!(messages[1].0.contains(&WireguardPeerAttribute::Flags(UPDATE_ONLY)));
+        assert!(messages[0].0.contains(&WireguardPeerAttribute::Flags(Flags::ReplaceAllowedIps)));
+        assert!(messages[1].0.contains(&WireguardPeerAttribute::Flags(Flags::UpdateOnly)));
         let mut peers = Vec::new();
         for message in &messages {
             read_peer(message, &mut peers);

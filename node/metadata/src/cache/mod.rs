@@ -92,7 +92,7 @@ impl Cache {
         // redis uses the process's default TLS provider. If one is already installed, it is the same one: the
         // workspace has no other.
         if rustls::crypto::CryptoProvider::get_default().is_none()
-            && rustls::crypto::ring::default_provider().install_default().is_err()
+            && Arc::unwrap_or_clone(waifud_common::tls::provider()).install_default().is_err()
         {
             tracing::debug!("another task installed the TLS provider first");
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{config::Config, listeners::own_certificate::OwnCertificate};
 use axum::routing::{get, post};
-use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, crypto::ring, pki_types::ServerName, version};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, pki_types::ServerName, version};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpStream, UnixStream},
@@ -136,7 +136,7 @@ async fn only_tls_1_3_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (address, roots) = https(dir.path()).await;
     let greet = async |version: &'static SupportedProtocolVersion| {
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(waifud_common::tls::provider())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots.clone())
@@ -172,7 +172,7 @@ async fn connections_over_the_limit_are_closed_before_the_handshake() {
     assert!(matches!(ended.expect("closed at once"), Ok(0) | Err(_)));
     drop(first);
     // The place becomes free as soon as the server notices the end of the first connection.
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(waifud_common::tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)

@@ -135,7 +135,7 @@ fn raw(head: &[u8], len: u64) -> Result<(), Refusal> {
 fn mbr(table: &[u8], len: u64) -> Result<(), Refusal> {
     let number = |entry: &[u8], at: usize| entry[at..at + 4].try_into().map_or(0, u32::from_le_bytes);
     let mut partitions = 0;
-    for entry in table.chunks_exact(16) {
+    for entry in table.as_chunks::<16>().0 {
         if entry[0] & 0x7f != 0 {
             // The same signature ends file system boot sectors, which have code here.
             return Err(Refusal::NotAnImage { why: "there is a boot sector but no partition table (MBR or GPT)" });

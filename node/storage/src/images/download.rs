@@ -256,7 +256,7 @@ impl Downloader {
 /// TLS by ring, trusting what the host trusts. A host that trusts nobody can still use plain HTTP.
 fn tls(needed: bool) -> Result<rustls::ClientConfig, DownloadError> {
     let trust = |source| DownloadError::Trust { source };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = waifud_common::tls::provider();
     let builder = || {
         rustls::ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()

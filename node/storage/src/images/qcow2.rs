@@ -214,7 +214,7 @@ impl Header {
 
         let l1 = read(file, "the L1 table", self.l1_offset, self.l1_entries as usize * 8)?;
         let mut seen = BTreeSet::new();
-        for entry in l1.chunks_exact(8) {
+        for entry in l1.as_chunks::<8>().0 {
             let at = be64(entry, 0) & OFFSET_MASK;
             if at == 0 {
                 continue;
@@ -302,7 +302,7 @@ impl Extensions {
     /// The name of an incompatible feature, which the image itself may bring.
     fn feature(&self, bit: u8) -> String {
         const INCOMPATIBLE: u8 = 0;
-        let named = self.names.chunks_exact(48).find(|entry| entry[0] == INCOMPATIBLE && entry[1] == bit);
+        let named = self.names.as_chunks::<48>().0.iter().find(|entry| entry[0] == INCOMPATIBLE && entry[1] == bit);
         named.map_or_else(|| format!("feature {bit}"), |entry| format!("feature {bit} ({:?})", text(&entry[2..])))
     }
 }

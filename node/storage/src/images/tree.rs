@@ -100,7 +100,7 @@ impl Tree {
             missing -= ChunkRanges::from(valid?);
         }
         let ends = missing.boundaries().iter().map(|chunk| chunk.to_bytes().min(self.len())).collect::<Vec<_>>();
-        Ok(ends.chunks_exact(2).map(|ends| ends[0]..ends[1]).collect())
+        Ok(ends.as_chunks().0.iter().map(|&[start, end]| start..end).collect())
     }
 }
 

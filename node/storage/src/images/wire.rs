@@ -60,7 +60,7 @@ pub(super) async fn ask(
 }
 
 pub(super) async fn send<T: Serialize + Sync>(to: &mut (impl AsyncWrite + Unpin), frame: &T) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(frame).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(frame).map_err(io::Error::other)?;
     let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     to.write_all(&len.to_le_bytes()).await?;
     to.write_all(&bytes).await

@@ -57,7 +57,7 @@ impl Layer {
         let mut bytes = vec![0; file.metadata()?.len() as usize];
         file.read_exact_at(&mut bytes, 0)?;
         if !bytes.starts_with(&MAGIC) {
-            let sectors = (0..).zip(bytes.chunks_exact(SECTOR).map(<[u8]>::to_vec)).collect();
+            let sectors = (0..).zip(bytes.as_chunks::<SECTOR>().0.iter().map(Vec::from)).collect();
             return Ok(Self { size: bytes.len() as u64, below: None, sectors });
         }
         let header = Header::read(file).map_err(|_| io::ErrorKind::InvalidData)?;

@@ -111,7 +111,7 @@ pub(super) async fn count<W: Writer>(writers: &mut [W], writes: usize) -> Result
     let left = AtomicUsize::new(writes);
     let clients = writers.iter_mut().map(async |writer| {
         let mut took = Vec::new();
-        while left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+        while left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
             let sent = Instant::now();
             writer.write().await?;
             took.push(sent.elapsed());

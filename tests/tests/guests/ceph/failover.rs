@@ -232,8 +232,12 @@ async fn drill_and_shutdown_keep_the_uefi_variables() -> Result<()> {
     on(&cluster, "snapshot restore web one --yes")?;
     cluster.host(3).exec("grep", ["-q", "kept-word", &file])?;
 
+    // The image has no loader for UEFI, and the firmware ignores the power button.
+    on(&cluster, "stop web --force")?;
     on(&cluster, "failover web")?;
+    on(&cluster, "start web")?;
     assert_eq!(Guest::named(&cluster, "web")?.owner, 2);
+    cluster.host(2).exec("grep", ["-q", "kept-word", &file])?;
     cluster.host(2).exec(program("waifud")?, ["move-guests"])?;
     assert_eq!([Guest::named(&cluster, "web")?.owner, Guest::named(&cluster, "local")?.owner], [3, 2]);
     Ok(())

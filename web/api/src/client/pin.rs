@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rustls::{
     ClientConfig, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::{sync::Arc, time::Duration};
@@ -25,7 +25,7 @@ pub async fn presented(endpoint: &Endpoint) -> Result<Vec<Vec<u8>>, ClientError>
     let Endpoint::Https { host, port } = endpoint else {
         return Err(refused("a socket has no certificate".to_owned()));
     };
-    let provider = Arc::new(ring::default_provider());
+    let provider = waifud_common::tls::provider();
     let seen = Arc::new(Seen { chain: Mutex::default(), algorithms: provider.signature_verification_algorithms });
     let tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -9,7 +9,6 @@ use rustls::{
     ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, pki_types::CertificateDer, pki_types::pem::PemObject,
 };
 use rustls_platform_verifier::BuilderVerifierExt;
-use std::sync::Arc;
 
 /// The HTTP versions to offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +46,7 @@ pub fn trusting(ca_pem: Option<&[u8]>) -> Result<ClientConfig, SetupError> {
 }
 
 fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, SetupError> {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    ClientConfig::builder_with_provider(waifud_common::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|e| SetupError::Http(e.to_string()))
 }

@@ -108,12 +108,12 @@ fn read(text: &str) -> Result<Document, Stop> {
             }
         })?;
         check_tag(&event, span)?;
-        if matches!(&event, Event::Comment(..))
-            || matches!(&event, Event::Scalar(_, style, ..) if *style != ScalarStyle::Plain)
+        if matches!(&event, Event::Comment { .. })
+            || matches!(&event, Event::Scalar { style, .. } if !matches!(style, ScalarStyle::Plain { .. }))
         {
             quoted.extend(span.byte_range());
         }
-        if matches!(event, Event::DocumentStart(..)) {
+        if matches!(event, Event::DocumentStart { .. }) {
             documents += 1;
             if documents > 1 {
                 return Err(Stop::Fault(fault(span, "a second document begins here; cloud-init reads one")));

@@ -77,7 +77,8 @@ pub(crate) async fn overpromised(control: &Control) -> Result<Vec<(PoolName, Opt
         let pool = readings.get(&name).filter(|pool| allocated > capacity && pool.health != PoolHealth::Unavailable)?;
         let warning =
             format!("pool {name} has {} of {} free, and its disks may grow to {allocated}", pool.free, pool.size);
-        Some((name, Some(warning).filter(|_| pool.free < allocated && pool.free.as_bytes() < pool.size.as_bytes() / 5)))
+        let is_tight = pool.free < allocated && pool.free.as_bytes() < pool.size.as_bytes() / 5;
+        Some((name, is_tight.then_some(warning)))
     };
     Ok(allocated.into_iter().filter_map(one).collect())
 }

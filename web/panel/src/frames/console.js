@@ -28,7 +28,7 @@ terminal.attachCustomKeyEventHandler((event) => {
 let socket;
 let seatText = "";
 
-/** @param {string | Uint8Array} data */
+/** @param {string | Uint8Array<ArrayBuffer>} data */
 function transmit(data) {
   if (socket?.readyState === WebSocket.OPEN) socket.send(data);
 }

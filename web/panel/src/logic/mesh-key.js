@@ -1,5 +1,5 @@
 // Creates a WireGuard key pair. Web Crypto has X25519 only in recent browsers.
-import { x25519 } from "@noble/curves/ed25519";
+import { x25519 } from "@noble/curves/ed25519.js";
 
 /** @param {Uint8Array} bytes */
 const base64 = (bytes) => btoa(String.fromCharCode(...bytes));

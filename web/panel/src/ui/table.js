@@ -15,7 +15,7 @@ import { view } from "./view.js";
  * @param {string} table.caption
  * @param {() => readonly Row[] | undefined} table.rows undefined while they are not known
  * @param {(row: Row) => string | number} table.key
- * @param {Column<Row>[]} table.columns the first is the row header
+ * @param {Column<NoInfer<Row>>[]} table.columns the first is the row header
  * @param {(row: Row) => Action[]} [table.actions]
  * @param {string} [table.empty] the text for no rows
  */

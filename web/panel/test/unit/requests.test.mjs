@@ -16,9 +16,6 @@ function record(postStatus = 200) {
   return log;
 }
 
-// Node.js 18 has no global `crypto`.
-globalThis.crypto ??= (await import("node:crypto")).webcrypto;
-
 test("the id in a path is also sent as a header", async () => {
   const log = record();
   await read("/vms");

@@ -105,7 +105,7 @@ fn parse(report: &str) -> Option<Vec<Extent>> {
         // The extents of compressed data, for example, have one address for all their parts.
         let is_plain = flags.iter().all(|flag| ["", "shared", "merged", "last", "eof"].contains(flag));
         if !flags.contains(&"unwritten") {
-            found.push((start..start + number(length)?, Some(number(physical)?).filter(|_| is_plain)));
+            found.push((start..start + number(length)?, is_plain.then_some(number(physical)?)));
         }
     }
     Some(found).filter(|found| !found.is_empty() && found.is_sorted_by_key(|(range, _)| range.start))

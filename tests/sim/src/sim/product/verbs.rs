@@ -222,7 +222,7 @@ impl User {
         let Some(name) = self.vm(id)?.disks().keys().last().cloned().flatten() else { return self.add_disk(id) };
         self.unsettle(id)?;
         let is_kept = self.rng.permille(650);
-        self.at_risk = Some(id).filter(|_| !is_kept);
+        self.at_risk = (!is_kept).then_some(id);
         let (began, was_full) = (self.cluster.uptime, !self.ledger.full.is_empty());
         let is_done = match is_kept {
             true => self.command(&format!("POST vms/{id}/disks/{name}/detach"), &Null, Repeat)?.is_some(),

@@ -47,14 +47,14 @@ pub(crate) fn is_tag_valid(tag: &Tag, event: &Event<'_>) -> bool {
     }
     let Some(name) = full.strip_prefix("tag:yaml.org,2002:") else { return false };
     match (name, event) {
-        ("str" | "null", Event::Scalar(..))
-        | ("seq" | "omap" | "pairs", Event::SequenceStart(..))
-        | ("map" | "set", Event::MappingStart(..)) => true,
-        ("int", Event::Scalar(text, ..)) => is_integer(unsigned(text)),
-        ("float", Event::Scalar(text, ..)) => is_number(text),
-        ("bool", Event::Scalar(text, ..)) => is_boolean(&text.to_lowercase()),
-        ("timestamp", Event::Scalar(text, ..)) => date(text) == Some(true),
-        ("binary", Event::Scalar(text, ..)) => is_base64(text),
+        ("str" | "null", Event::Scalar { .. })
+        | ("seq" | "omap" | "pairs", Event::SequenceStart { .. })
+        | ("map" | "set", Event::MappingStart { .. }) => true,
+        ("int", Event::Scalar { value: text, .. }) => is_integer(unsigned(text)),
+        ("float", Event::Scalar { value: text, .. }) => is_number(text),
+        ("bool", Event::Scalar { value: text, .. }) => is_boolean(&text.to_lowercase()),
+        ("timestamp", Event::Scalar { value: text, .. }) => date(text) == Some(true),
+        ("binary", Event::Scalar { value: text, .. }) => is_base64(text),
         _ => false,
     }
 }

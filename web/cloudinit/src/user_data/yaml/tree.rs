@@ -130,29 +130,33 @@ impl Builder {
         let line = span.start.line();
         let column = span.start.col() + 1;
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let is_plain = style == ScalarStyle::Plain && tag.is_none();
-                let text = text.into_owned();
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                let is_plain = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
+                let text = value.into_owned();
                 let value = if is_plain { Value::Plain(text) } else { Value::Text(text) };
-                self.add(Node { line, column, value }, anchor);
+                self.add(Node { line, column, value }, anchor_id);
             }
-            Event::Alias(anchor) => {
-                let Some(target) = self.anchors.get(&anchor) else {
+            Event::Alias { anchor_id, .. } => {
+                let Some(target) = self.anchors.get(&anchor_id) else {
                     return Err(fault(span, "an alias for the value that contains it"));
                 };
                 let value = Value::Alias(Rc::clone(target));
                 self.add(Node { line, column, value }, 0);
             }
             // YAML allows this, but PyYAML does not (6.0 `composer.py`, `compose_node`).
-            Event::Anchor(_, name) if !self.anchor_names.insert(name.clone().into_owned()) => {
+            Event::Anchor { name, .. } if !self.anchor_names.insert(name.clone().into_owned()) => {
                 return Err(fault(span, "there is another anchor with this name"));
             }
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) if self.open.len() < DEPTH => {
-                let is_mapping = matches!(event, Event::MappingStart(..));
-                self.open.push(Open { line, column, anchor, is_mapping, children: Vec::new() });
+            Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. }
+                if self.open.len() < DEPTH =>
+            {
+                let is_mapping = matches!(event, Event::MappingStart { .. });
+                self.open.push(Open { line, column, anchor: anchor_id, is_mapping, children: Vec::new() });
             }
-            Event::SequenceStart(..) | Event::MappingStart(..) => return Err(fault(span, "it is nested too deeply")),
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceStart { .. } | Event::MappingStart { .. } => {
+                return Err(fault(span, "it is nested too deeply"));
+            }
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 if let Some(open) = self.open.pop() {
                     self.close(open)?;
                 }
