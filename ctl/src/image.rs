@@ -1,7 +1,7 @@
 //! Adds an image to a template and shows the progress, for `template add` and `apply`.
 
 use crate::{context::Context, exit::Failure, private_key, progress::Phase, views, wait};
-use std::{convert::Infallible, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 use waifud_api::{
     catalog::CatalogDownload,
     client::{Answer, ClientError},
@@ -95,7 +95,7 @@ pub(crate) async fn download<T>(
     Ok((answer, phase))
 }
 
-async fn follow(context: &Context, name: &TemplateName, phase: &Phase) -> Infallible {
+async fn follow(context: &Context, name: &TemplateName, phase: &Phase) -> ! {
     let object = format!("template/{name}");
     let mut has_begun = false;
     loop {

@@ -36,7 +36,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     ),
     ("consensus/model", "waifud-model", &["waifud-common"]),
     ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-import", "waifud-model"]),
-    ("ctl/provider", "terraform-provider-waifud", &["waifuctl", "waifud-api", "waifud-model"]),
+    ("ctl/provider", "terraform-provider-waifud", &["waifuctl", "waifud-api", "waifud-common", "waifud-model"]),
     ("gossip", "waifud-gossip", &["waifud-common", "waifud-model"]),
     (
         "node",
@@ -231,7 +231,7 @@ fn file_names_are_specific() {
     let vague = ["common", "helper", "helpers", "misc", "util", "utils"];
     // The crate `waifud-common` has a file with a specific name for each mechanism.
     let specific = |path: &str| {
-        let path = path.strip_prefix("consensus/common/").unwrap_or(path);
+        let path = path.trim_prefix("consensus/common/");
         !path.split(['/', '.']).any(|part| vague.contains(&part))
     };
     let findings: Vec<String> =
@@ -426,7 +426,7 @@ fn folders_of_the_web_crate_import_only_those_below_them() {
 /// `a` and `d` for `{a::{b, c}, d}`.
 fn first_segments(tree: &str) -> Vec<String> {
     let mut depth = 0;
-    let outer: String = (tree.strip_prefix('{').unwrap_or(tree).chars())
+    let outer: String = (tree.trim_prefix('{').chars())
         .filter(|c| {
             depth += i32::from(*c == '{') - i32::from(*c == '}');
             depth == 0

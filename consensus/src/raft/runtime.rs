@@ -9,7 +9,6 @@ use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
 use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
 use std::{
     cell::{Cell, RefCell},
-    convert::Infallible,
     future::Future,
     time::Duration,
 };
@@ -57,17 +56,17 @@ impl Random {
 }
 
 impl TryRng for Random {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok(Self::with(|rng| rng.next_u32()))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(Self::with(|rng| rng.next_u64()))
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         Self::with(|rng| rng.fill_bytes(bytes));
         Ok(())
     }

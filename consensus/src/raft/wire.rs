@@ -11,7 +11,6 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::convert::Infallible;
 use waifud_model::{
     command::{Actor, Command, Reply, RequestKey},
     ids::NodeId,
@@ -22,9 +21,9 @@ use waifud_model::{
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("a message of Raft does not read")]
-    Raft(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
+    Raft(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, !>),
     #[error("a message of Raft could not be encoded")]
-    EncodeRaft(#[from] postcard::SerializerError<Infallible, Infallible>),
+    EncodeRaft(#[from] postcard::SerializerError<!, !>),
     #[error("a proposal could not be encoded")]
     Encode(#[from] rmp_serde::encode::Error),
     #[error("a proposal does not read")]

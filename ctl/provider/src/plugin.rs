@@ -18,7 +18,6 @@ use hyper_util::rt::TokioIo;
 use nix::sys::signal::{SigSet, Signal};
 use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 use std::{
-    convert::Infallible,
     error::Error,
     fs::Permissions,
     io::{self, Write as _},
@@ -109,7 +108,7 @@ async fn answer(
     service: Rc<Service>,
     ended: CancellationToken,
     request: Request<Incoming>,
-) -> Result<Response<impl Body<Data = Bytes, Error = Infallible>>, hyper::Error> {
+) -> Result<Response<impl Body<Data = Bytes, Error = !>>, hyper::Error> {
     let (head, body) = request.into_parts();
     let Some(method) = head.uri.path().strip_prefix("/tfplugin6.Provider/") else {
         if head.uri.path() == "/plugin.GRPCController/Shutdown" {
@@ -126,7 +125,7 @@ async fn answer(
     }))
 }
 
-fn response(message: Result<Vec<u8>, u16>) -> Response<impl Body<Data = Bytes, Error = Infallible>> {
+fn response(message: Result<Vec<u8>, u16>) -> Response<impl Body<Data = Bytes, Error = !>> {
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", message.as_ref().err().copied().unwrap_or(OK).into());
     let framed = |message: Vec<u8>| [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();

@@ -264,7 +264,7 @@ fn fingerprint(certificate: &[u8]) -> String {
 /// Only the hexadecimal digits, without separators and the name of the hash that openssl puts before them.
 fn hex(text: &str) -> String {
     let digits = text.rsplit_once('=').map_or(text, |(_, digits)| digits);
-    let digits = digits.strip_prefix("SHA256:").unwrap_or(digits);
+    let digits = digits.trim_prefix("SHA256:");
     digits.chars().filter(char::is_ascii_hexdigit).map(|c| c.to_ascii_lowercase()).collect()
 }
 

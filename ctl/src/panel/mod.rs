@@ -37,7 +37,7 @@ pub(crate) async fn serve(listener: TcpListener, access: Access, client: Client)
         tokio::spawn(async move {
             let service = service_fn(move |request| {
                 let (access, client) = (Arc::clone(&access), client.clone());
-                async move { Ok::<_, std::convert::Infallible>(proxy::handle(&access, &client, request).await) }
+                async move { Ok::<_, !>(proxy::handle(&access, &client, request).await) }
             });
             // Errors of the browser's connection are ignored.
             let _ = http1::Builder::new()

@@ -5,7 +5,7 @@ use http::{Request, Response, StatusCode};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpStream, UnixListener},
@@ -31,7 +31,7 @@ async fn node(listener: UnixListener, asked: Arc<Mutex<Vec<http::HeaderMap>>>) {
             {
                 answer.headers_mut().insert(name, value.parse().unwrap());
             }
-            async move { Ok::<_, Infallible>(answer) }
+            async move { Ok::<_, !>(answer) }
         });
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades());
     }

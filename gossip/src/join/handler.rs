@@ -14,7 +14,6 @@ use crate::{
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
-    convert::Infallible,
     net::SocketAddr,
     time::{Duration, SystemTime},
 };
@@ -132,7 +131,7 @@ enum ExchangeError {
     #[error("the answer could not be finished")]
     Closed(#[from] quinn::ClosedStream),
     #[error("the answer could not be encoded")]
-    Encode(#[from] postcard::SerializerError<Infallible, Infallible>),
+    Encode(#[from] postcard::SerializerError<!, !>),
 }
 
 async fn exchange(connection: &quinn::Connection, handler: &dyn JoinHandler) -> Result<(), ExchangeError> {

@@ -13,7 +13,6 @@ use crate::{
 };
 use rustls::AlertDescription;
 use std::{
-    convert::Infallible,
     fmt, io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
@@ -89,7 +88,7 @@ pub enum JoinError {
     #[error("no UDP socket could be opened")]
     Socket(#[from] io::Error),
     #[error("the request to join cannot be encoded")]
-    Encode(#[from] postcard::SerializerError<Infallible, Infallible>),
+    Encode(#[from] postcard::SerializerError<!, !>),
 }
 
 /// Prints one line for each address.

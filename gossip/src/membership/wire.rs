@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
-use std::{convert::Infallible, net::SocketAddr};
+use std::net::SocketAddr;
 use waifud_model::ids::NodeId;
 
 /// Magic number and version.
@@ -21,9 +21,9 @@ const NODES_MAX: usize = 4_096;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WireError {
     #[error("the frame does not read")]
-    Frame(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>),
+    Frame(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, !>),
     #[error("the frame could not be encoded")]
-    Encode(#[from] postcard::SerializerError<Infallible, Infallible>),
+    Encode(#[from] postcard::SerializerError<!, !>),
     #[error("chitchat's message does not read: {0}")]
     Message(anyhow::Error),
     #[error("the message contains {0} nodes")]

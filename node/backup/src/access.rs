@@ -56,7 +56,7 @@ impl Location {
         if text.trim() != text || text.contains(char::is_control) {
             return Err(invalid("the location has a control character, or a space at its start or end"));
         }
-        let path = text.strip_prefix("local:").unwrap_or(text);
+        let path = text.trim_prefix("local:");
         if path.starts_with('/') {
             return Ok(Self::Directory(path.into()));
         }

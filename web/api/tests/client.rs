@@ -256,7 +256,7 @@ async fn event_stream_resumes_after_last_event() {
             fake::event_frame(from + 1),
             fake::event_frame(from + 2)
         );
-        let pieces: Vec<Result<String, std::convert::Infallible>> =
+        let pieces: Vec<Result<String, !>> =
             body.as_bytes().chunks(7).map(|c| Ok(String::from_utf8(c.to_vec()).unwrap())).collect();
         ([("content-type", headers::EVENT_STREAM)], axum::body::Body::from_stream(futures::stream::iter(pieces)))
     };

@@ -240,7 +240,7 @@ fn disks(
 /// The size of a disk. It may be given as `${KEY}`, the default of a property.
 fn capacity(document: &Element, disk: &Element) -> Option<u64> {
     let mut count = disk.attribute("capacity")?;
-    if let Some(key) = count.strip_prefix("${").and_then(|key| key.strip_suffix('}')) {
+    if let Some(key) = count.strip_circumfix("${", '}') {
         count = document.all_by("Property", "key").get(key)?.attribute("value")?;
     }
     count.parse::<u64>().ok()?.checked_mul(unit(disk.attribute("capacityAllocationUnits").unwrap_or("byte"))?)

@@ -144,7 +144,7 @@ pub(super) fn controller(path: &Path, file: &Span, content: &Content, package: &
 /// A file beside `path` that VMware would have created for a snapshot of it.
 pub(super) fn later_snapshot(path: &Path, package: &Package) -> Option<String> {
     let stem = path.file_name()?.to_str()?.strip_suffix(".vmdk")?;
-    let stem = stem.strip_suffix("-flat").unwrap_or(stem);
+    let stem = stem.trim_suffix("-flat");
     let mut names = (1..100).map(|number| format!("{stem}-{number:06}.vmdk"));
     names.find(|name| !matches!(package.find(name), Ok(None)))
 }

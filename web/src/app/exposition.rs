@@ -68,7 +68,7 @@ fn quality(ranges: &[Range<'_>], kind: &str, subtype: &str) -> f32 {
 /// Converts OpenMetrics to the format 0.0.4. There, a counter's family has the name of its samples, which end in
 /// `_total`; and there are neither units nor an end mark.
 fn text(open_metrics: &str) -> String {
-    let types = open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+    let types = open_metrics.lines().filter_map(|line| line.strip_circumfix("# TYPE ", " counter"));
     let counters: BTreeSet<&str> = types.collect();
     let mut out = String::with_capacity(open_metrics.len());
     for line in open_metrics.lines().filter(|line| *line != "# EOF" && !line.starts_with("# UNIT ")) {

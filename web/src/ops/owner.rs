@@ -22,7 +22,7 @@ use axum::{
     extract::FromRequestParts,
 };
 use http::{HeaderMap, Method, Request, Response, request::Parts};
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use waifud_api::{paths, vm as wire};
 use waifud_control::{
     error::ControlError,
@@ -50,9 +50,9 @@ pub(crate) struct OwnerRequest {
 }
 
 impl FromRequestParts<App> for OwnerRequest {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, !> {
         let path = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
         Ok(Self { app: app.clone(), method: parts.method.clone(), path, headers: parts.headers.clone() })
     }

@@ -56,7 +56,7 @@ fn parse(list: &str) -> Option<Vec<String>> {
     let mut tags = Vec::new();
     let mut rest = list.trim_start_matches([',', ' ', '\t']);
     while !rest.is_empty() {
-        let quoted = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"')?;
+        let quoted = rest.trim_prefix("W/").strip_prefix('"')?;
         let (tag, after) = quoted.split_once('"')?;
         tags.push(tag.to_owned());
         let after = after.trim_start();

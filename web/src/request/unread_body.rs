@@ -66,7 +66,7 @@ mod tests {
         let counter = Arc::clone(&read);
         let chunks = (0..count).map(move |_| {
             counter.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, std::convert::Infallible>(Bytes::from(vec![0; 1 << 20]))
+            Ok::<_, !>(Bytes::from(vec![0; 1 << 20]))
         });
         (Request::new(Body::from_stream(stream::iter(chunks))), read)
     }

@@ -153,7 +153,7 @@ fn labelled(line: &str, node: &NodeName) -> Option<String> {
             let _ = write!(labels, ",{label}=\"{value}\"");
         }
         rest = after.strip_prefix('"')?;
-        rest = rest.strip_prefix(',').unwrap_or(rest);
+        rest = rest.trim_prefix(',');
     }
     Some(format!("{name}{{{labels}{rest}"))
 }

@@ -11,7 +11,6 @@ use hyper_util::{
     server::conn::auto,
     service::TowerToHyperService,
 };
-use std::convert::Infallible;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream},
     sync::oneshot,
@@ -51,7 +50,7 @@ async fn http2_stream_is_not_reset_while_the_client_sends() {
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
     tokio::spawn(connection);
     let (read_to_end, ended) = oneshot::channel();
-    let chunks = stream::iter((0..CHUNKS).map(|_| Ok::<_, Infallible>(Bytes::from_static(&CHUNK))));
+    let chunks = stream::iter((0..CHUNKS).map(|_| Ok::<_, !>(Bytes::from_static(&CHUNK))));
     let end = stream::once(async move {
         read_to_end.send(()).unwrap();
         Ok(Bytes::new())

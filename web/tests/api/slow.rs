@@ -7,7 +7,7 @@ use futures::stream;
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waifud_model::{command::Actor, scope::Scope, token::Role};
 use waifud_web::Caller;
@@ -31,7 +31,7 @@ async fn send(
             false if end => return None,
             false => std::future::pending().await,
         }
-        Some((Ok::<_, Infallible>(Bytes::from_static(b" ")), sent + 1))
+        Some((Ok::<_, !>(Bytes::from_static(b" ")), sent + 1))
     });
     let request =
         Request::post(path).header("host", "n1").header("content-type", kind).body(Body::from_stream(body)).unwrap();

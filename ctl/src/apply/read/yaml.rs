@@ -358,12 +358,12 @@ fn plain(text: &str) -> Value {
         "false" | "False" | "FALSE" => return Value::Bool(false),
         _ => {}
     }
-    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let digits = text.trim_prefix(['-', '+']);
     let integer = match (text.strip_prefix("0x"), text.strip_prefix("0o")) {
         (Some(hex), _) => u64::from_str_radix(hex, 16).ok().map(Number::from),
         (_, Some(octal)) => u64::from_str_radix(octal, 8).ok().map(Number::from),
         _ if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) => {
-            let unsigned = text.strip_prefix('+').unwrap_or(text);
+            let unsigned = text.trim_prefix('+');
             unsigned.parse::<u64>().map(Number::from).or_else(|_| unsigned.parse::<i64>().map(Number::from)).ok()
         }
         _ => None,

@@ -11,7 +11,6 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
-    convert::Infallible,
     process::{Output, Stdio},
     sync::Arc,
     time::Duration,
@@ -70,7 +69,7 @@ pub(crate) async fn take(stream: impl AsyncRead + AsyncWrite + Unpin, service: A
             let body = body.collect().await.unwrap().to_bytes();
             service.asked.lock().push(line(&head));
             service.heads.lock().push(head.clone());
-            Ok::<_, Infallible>((service.answer)(&head, &body))
+            Ok::<_, !>((service.answer)(&head, &body))
         }
     });
     // Errors of the connection are ignored.

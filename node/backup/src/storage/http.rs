@@ -2,7 +2,7 @@
 //!
 //! Its errors never contain a request's URL, because the URLs of S3 and of webhooks are secrets.
 
-use std::{convert::Infallible, ops::Range, time::Duration};
+use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -123,7 +123,7 @@ impl Http {
         let progress = watchdog.clone();
         let pieces = (0..length).step_by(PIECE).map(move |start| {
             progress.moved(PIECE);
-            Ok::<_, Infallible>(content.slice(start..length.min(start + PIECE)))
+            Ok::<_, !>(content.slice(start..length.min(start + PIECE)))
         });
         let body = reqwest::Body::wrap_stream(futures::stream::iter(pieces));
         self.send(request.header(CONTENT_LENGTH, length).body(body), watchdog).await

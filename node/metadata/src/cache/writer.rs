@@ -140,7 +140,7 @@ pub(super) async fn run(queue: Arc<Queue>, link: Arc<Link>, seal: Seal, ttl: Dur
             }
         }
     };
-    let _: Option<std::convert::Infallible> = stop.run_until_cancelled(work).await;
+    let _: Option<!> = stop.run_until_cancelled(work).await;
 }
 
 async fn write(link: &Link, seal: &Seal, vm: VmId, change: &Change, ttl: Duration) -> Result<(), CallError> {

@@ -159,7 +159,7 @@ fn backing_base(overlay: &Path, name: &str) -> Result<Base, String> {
     if name.starts_with("json:") {
         return Err(format!("{} stands on {name}", overlay.display()));
     }
-    let name = name.strip_prefix("file:").unwrap_or(name);
+    let name = name.trim_prefix("file:");
     if name.split('/').next().is_some_and(|first| first.contains(':')) {
         // A network protocol: no file of this machine.
         return Ok(Base::Nothing);

@@ -173,7 +173,7 @@ impl Layout {
 
     /// Versions of which a part was fetched.
     pub(super) fn parts(&self) -> Result<Vec<Blake3>, ImageError> {
-        let part = |name: &String| name.strip_prefix('.')?.strip_suffix(PART)?.parse().ok();
+        let part = |name: &String| name.strip_circumfix('.', PART)?.parse().ok();
         let mut found: Vec<_> = self.names()?.iter().filter_map(part).collect();
         found.sort_unstable();
         Ok(found)

@@ -65,7 +65,7 @@ impl Freshness {
 
 /// The generation at the beginning of an `ETag`. Weak tags are digests.
 fn generation(tag: &str) -> Option<Generation> {
-    let tag = tag.strip_prefix('"')?.strip_suffix('"')?;
+    let tag = tag.strip_circumfix('"', '"')?;
     tag.split('-').next()?.parse().ok().map(Generation)
 }
 

@@ -45,7 +45,7 @@ impl FromStr for Endpoint {
             return if path.is_absolute() { Ok(Self::Unix(path)) } else { Err(refuse()) };
         }
         let authority = text.strip_prefix("https://").ok_or_else(refuse)?;
-        let authority = authority.strip_suffix('/').unwrap_or(authority);
+        let authority = authority.trim_suffix('/');
         // The URL parser checks the host; the port is read from the text, because the parser hides an explicit 443.
         let url = reqwest::Url::parse(&format!("https://{authority}")).map_err(|_| refuse())?;
         let bare = url.path() == "/" && url.query().is_none() && url.fragment().is_none();

@@ -14,8 +14,8 @@ pub(super) use tree::{Node, Pair};
 use super::{CheckError, Warning};
 use characters::{Quoted, TAB, false_space_in, is_unrendered};
 use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, ScanError};
-use std::{borrow::Cow, rc::Rc};
-use tree::{Builder, DEPTH, check_tag, fault};
+use std::rc::Rc;
+use tree::{Builder, check_tag, fault};
 
 /// A document that cloud-init can load.
 pub(super) struct Document {
@@ -25,88 +25,14 @@ pub(super) struct Document {
     pub(super) warnings: Vec<Warning>,
 }
 
-/// How many lines of quoted text may have too little indentation for the parser. Each requires parsing the text
-/// again.
-const DEDENTED: usize = 100;
-
-/// The indentation that is added to such a line: deeper than any mapping around it. White space at the beginning of a
-/// quoted line has no meaning.
-const MARGIN: usize = 2 * DEPTH;
-
 pub(super) fn parse(text: &str) -> Result<Document, CheckError> {
     characters::check_printable(text)?;
-    let mut moved = Cow::Borrowed(text);
-    let mut lines = Vec::new();
-    loop {
-        match read(&moved) {
-            Ok(document) => return Ok(document),
-            // YAML requires every line of a quoted text to be indented; PyYAML does not.
-            Err(Stop::Dedented { line }) if lines.len() < DEDENTED && filled(&moved, line) => {
-                let margin = " ".repeat(MARGIN);
-                let push = |(n, l): (usize, &str)| if n + 1 == line { margin.clone() + l } else { l.to_owned() };
-                moved = Cow::Owned(moved.split_inclusive('\n').enumerate().map(push).collect());
-                lines.push(line);
-            }
-            Err(Stop::Dedented { line }) if lines.len() == DEDENTED => {
-                let message =
-                    "a text in quotes goes on without indentation for too long; use a block of text (|)".to_owned();
-                return Err(CheckError::Yaml { line, column: 1, message });
-            }
-            // The rest of the text was parsed as part of the quoted text, so report the line where this first went
-            // wrong.
-            Err(Stop::Dedented { line } | Stop::Unclosed { line }) => {
-                let line = lines.first().copied().unwrap_or(line);
-                return Err(CheckError::Yaml {
-                    line,
-                    column: 1,
-                    message: "a quote before this is not closed".to_owned(),
-                });
-            }
-            Err(Stop::Fault(CheckError::Yaml { line, column, message })) if lines.contains(&line) => {
-                return Err(CheckError::Yaml { line, column: column.saturating_sub(MARGIN).max(1), message });
-            }
-            Err(Stop::Fault(error)) => return Err(error),
-        }
-    }
-}
-
-enum Stop {
-    /// A line of quoted text has too little indentation.
-    Dedented {
-        line: usize,
-    },
-    /// The text ends inside quotes.
-    Unclosed {
-        line: usize,
-    },
-    Fault(CheckError),
-}
-
-impl From<CheckError> for Stop {
-    fn from(error: CheckError) -> Self {
-        Self::Fault(error)
-    }
-}
-
-/// Whether the line contains anything but white space.
-fn filled(text: &str, line: usize) -> bool {
-    line.checked_sub(1).and_then(|n| text.split('\n').nth(n)).is_some_and(|l| !l.trim().is_empty())
-}
-
-fn read(text: &str) -> Result<Document, Stop> {
     let mut builder = Builder::default();
     let mut documents = 0_usize;
     let mut quoted = Vec::new();
     let options = granit_parser::options! { emit_anchor_events: true };
     for next in Parser::new_from_str_with_options(text, options) {
-        let (event, span) = next.map_err(|error| {
-            let line = error.marker().line();
-            match error.kind() {
-                ErrorKind::InvalidQuotedScalarIndent => Stop::Dedented { line },
-                ErrorKind::UnclosedQuotedScalar => Stop::Unclosed { line },
-                _ => Stop::Fault(syntax(text, &error)),
-            }
-        })?;
+        let (event, span) = next.map_err(|error| syntax(text, &error))?;
         check_tag(&event, span)?;
         if matches!(&event, Event::Comment { .. })
             || matches!(&event, Event::Scalar { style, .. } if !matches!(style, ScalarStyle::Plain { .. }))
@@ -116,7 +42,7 @@ fn read(text: &str) -> Result<Document, Stop> {
         if matches!(event, Event::DocumentStart { .. }) {
             documents += 1;
             if documents > 1 {
-                return Err(Stop::Fault(fault(span, "a second document begins here; cloud-init reads one")));
+                return Err(fault(span, "a second document begins here; cloud-init reads one"));
             }
         }
         builder.take(event, span)?;
@@ -132,6 +58,9 @@ fn read(text: &str) -> Result<Document, Stop> {
 /// The parser's messages are constant texts, except for one kind, which is replaced.
 fn syntax(text: &str, error: &ScanError) -> CheckError {
     let (line, column) = (error.marker().line(), error.marker().col() + 1);
+    if matches!(error.kind(), ErrorKind::UnclosedQuotedScalar) {
+        return CheckError::Yaml { line, column, message: "this quote is not closed".to_owned() };
+    }
     let line_at = |n: usize| n.checked_sub(1).and_then(|n| text.split('\n').nth(n)).unwrap_or_default();
     let indent = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
     // The parser reports the line that it cannot read, or the next one.

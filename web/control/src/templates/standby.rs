@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{Control, error::ControlError, propose::Author};
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 use waifud_model::template::Claim;
 
@@ -64,7 +64,7 @@ async fn follow(control: &Control, claim: &Claim) -> Result<(), ControlError> {
     Ok(())
 }
 
-async fn mirror(control: &Control, claim: &Claim) -> Result<Infallible, ControlError> {
+async fn mirror(control: &Control, claim: &Claim) -> Result<!, ControlError> {
     loop {
         sleep(POLL).await;
         if claim.node != control.node && holder::is_successor(control, claim.node).await? {

@@ -29,7 +29,7 @@ impl World {
         if let Ok(ip) = text.parse() {
             return self.at(ip).map_err(wrong);
         }
-        let text = text.strip_suffix(".waifu.internal").unwrap_or(text);
+        let text = text.trim_suffix(".waifu.internal");
         let forms = "give the name of a VM, a node or a laptop, or an IPv4 address";
         let (name, scope): (VmName, _) = (text.parse().map_err(|_| wrong(forms.to_owned()))?, self.scope.clone());
         let found = app.consensus.read(move |view| find_vm(view, &scope, &VmRef::from(name))).await?;

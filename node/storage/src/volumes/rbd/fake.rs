@@ -141,7 +141,7 @@ impl State {
     /// The output; none if the image or the object does not exist.
     fn execute(&mut self, host: u8, command: &[&str], input: &[u8]) -> Option<String> {
         let words: Vec<_> = command.iter().copied().filter(|word| !word.starts_with("--")).collect();
-        let size = command.iter().find_map(|word| word.strip_prefix("--size=")?.strip_suffix('B')?.parse().ok());
+        let size = command.iter().find_map(|word| word.strip_circumfix("--size=", 'B')?.parse().ok());
         match words[..] {
             ["rbd", "create", name] | ["rbd", "clone", _, name] => {
                 self.images.insert(name.to_owned(), size.unwrap_or(0));

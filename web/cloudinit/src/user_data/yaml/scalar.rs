@@ -72,7 +72,7 @@ pub(crate) fn is_number(text: &str) -> bool {
 }
 
 fn unsigned(text: &str) -> &str {
-    text.strip_prefix(['-', '+']).unwrap_or(text)
+    text.trim_prefix(['-', '+'])
 }
 
 fn is_integer(text: &str) -> bool {
@@ -163,7 +163,7 @@ fn time(text: &str) -> Option<bool> {
             offset += number(&mut rest, 2, 2)?;
         }
     } else {
-        rest = rest.strip_prefix('Z').unwrap_or(rest);
+        rest = rest.trim_prefix('Z');
     }
     rest.is_empty().then_some(hour < 24 && minute < 60 && second < 60 && offset < 24 * 60)
 }

@@ -12,7 +12,7 @@ use std::{
 
 /// The maximum nesting. No real configuration is deeper, and PyYAML, which is recursive, fails some hundred levels
 /// later.
-pub(super) const DEPTH: usize = 100;
+const DEPTH: usize = 100;
 
 pub(crate) type Pair = (Rc<Node>, Rc<Node>);
 
