@@ -6,6 +6,7 @@ mod coverage;
 mod hosts;
 mod policy;
 
+pub use coverage::Guards;
 pub use hosts::{Borders, Closed, Server, ServerKind, Storage, StorageAccess, StorageClient};
 pub use policy::{Barrier, Between, Decision, Guest, Opening, Policy, Reason};
 

@@ -2,6 +2,7 @@
 
 mod backups;
 mod firewall;
+mod forwards;
 mod hosts;
 mod migrations;
 mod room;
@@ -17,7 +18,7 @@ use super::{
     events::{self, EventQuery, SubjectKey},
     read::ReadError,
     requests,
-    rows::{Cells, cloud_defaults, cluster, https_ca, named, net_peer, node, token, vm},
+    rows::{Cells, cloud_defaults, cluster, https_ca, net_peer, node, token, vm},
 };
 use ipnet::Ipv4Net;
 use rusqlite::{Connection, Params, Row};
@@ -31,7 +32,6 @@ use waifud_model::{
     command::{Actor, Reply, RequestKey},
     digest::Blake3,
     event::{Event, EventPosition, SubjectKind},
-    forward::Forward,
     ids::{Generation, NodeId, TokenId, VmId},
     mesh::NetPeer,
     name::{DiskName, NodeName, PeerName, VmName},
@@ -118,13 +118,6 @@ impl<'a> View<'a> {
     pub fn net_peer(&self, name: &PeerName) -> Result<Option<NetPeer>, ReadError> {
         let sql = format!("SELECT {} FROM net_peers WHERE name = ?1", net_peer::COLUMNS);
         self.one(&sql, [name.as_str()], net_peer::read)
-    }
-
-    /// All forwards, sorted by address and port.
-    pub fn forwards(&self) -> Result<Vec<Forward>, ReadError> {
-        let mut all: Vec<Forward> = named::all(*self)?;
-        all.sort_by_key(|forward| (forward.at, forward.ports));
-        Ok(all)
     }
 
     /// The cloud-init data that all guests get; empty until it is set.

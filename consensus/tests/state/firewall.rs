@@ -145,3 +145,23 @@ fn older_state_lets_no_vm_reach_more() {
     older.by(Actor::Node(node_id(0)), crate::ahead::report(record(&newer), Lead::Counters)).unwrap();
     assert_eq!(record(&older).spec.outside, Outside::None);
 }
+
+#[test]
+fn rules_and_vms_are_found_by_their_labels() {
+    let mut bench = bench();
+    let long = format!("note={}", "x".repeat(40));
+    bench.done(label("note", Some(&long[5..])));
+    bench.done(add(&[
+        "app=db 1 app=web",
+        "app=db,env=prod 2 app=web",
+        "app=web 3 app=db",
+        &format!("{long} 4 app=db"),
+    ]));
+    let view = bench.view();
+    let allowing = |labels: &str| view.rules_allowing(&selector(labels).unwrap()).unwrap();
+    assert_eq!(allowing("app=db,env=test"), [rule("app=db 1 app=web")]);
+    assert_eq!([allowing(&long).len(), allowing("app=d").len()], [1, 0]);
+    let labelled =
+        |labels: &str| Vec::from_iter(view.vms_labelled(&selector(labels).unwrap()).unwrap().iter().map(|vm| vm.id));
+    assert_eq!([labelled(&long), labelled(&format!("{long},other=1"))], [vec![vm_id(0)], vec![]]);
+}

@@ -242,3 +242,22 @@ fn forward_needs_the_clusters_card() {
     "#]]
     .assert_eq(&outcomes(&mut bench, &local(), commands));
 }
+
+#[test]
+fn narrow_reads_find_what_reading_all_finds() {
+    let mut bench = bench();
+    let recorded =
+        ["0 80", "0 80/udp", "0 100-200", "0 65535", "0 192.168.1.5", "0 80 192.168.1.50", "0 90-99 192.168.1.50"];
+    for line in recorded.into_iter().chain(["cluster 7443 192.168.1.51"]) {
+        bench.done(add(line));
+    }
+    let view = bench.view();
+    for at in ["", "192.168.1.5", "192.168.1.50", "192.168.1.51", "192.168.1.52"] {
+        for ports in ["", "8", "80", "80/udp", "81-99", "99-100", "192", "200", "201-65535", "1-65535"] {
+            let tried = forward(&format!("1 {ports} {at}"));
+            let mut all = view.forwards().unwrap();
+            all.retain(|other| other.overlaps(&tried));
+            assert_eq!(view.forwards_overlapping(&tried).unwrap(), all, "{tried}");
+        }
+    }
+}

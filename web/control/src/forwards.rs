@@ -50,9 +50,16 @@ impl Forwards {
         if forwards.is_empty() {
             return Ok(Self::default());
         }
-        let needs_all = forwards.iter().any(|forward| matches!(forward.target, ForwardTarget::Labels(_)));
-        let all = if needs_all { view.vms_brief()? } else { Vec::new() };
-        let all: Vec<_> = all.into_iter().map(|brief| Arc::new(brief.vm)).collect();
+        let labelled = forwards.iter().filter_map(|forward| match &forward.target {
+            ForwardTarget::Labels(labels) => Some(labels),
+            ForwardTarget::Vm(_) | ForwardTarget::Cluster => None,
+        });
+        let all = match Vec::from_iter(labelled)[..] {
+            [] => Vec::new(),
+            [labels] => view.vms_labelled(labels)?,
+            _ => view.vms_brief()?.into_iter().map(|brief| brief.vm).collect(),
+        };
+        let all: Vec<_> = all.into_iter().map(Arc::new).collect();
         let (settings, level) = (view.settings()?, view.level()?);
         let with_vms = |forward: Forward| {
             let named = match forward.target {

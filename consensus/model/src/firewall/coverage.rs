@@ -3,6 +3,30 @@
 use super::{Allow, Knock, Rule, Service, Source};
 use crate::{forward::Ports, labels::Labels};
 use ipnet::Ipv4Net;
+use std::collections::BTreeMap;
+
+/// Rules by the first label of their targets, to ask about many VMs without trying every rule for each.
+#[derive(Debug)]
+pub struct Guards<'a>(BTreeMap<Option<(&'a str, &'a str)>, Vec<&'a Rule>>);
+
+impl<'a> Guards<'a> {
+    pub fn new(rules: &'a [Rule]) -> Self {
+        let mut by_label = BTreeMap::<_, Vec<_>>::new();
+        for rule in rules {
+            if let Rule::Allow(allow) = rule {
+                by_label.entry(allow.to.iter().next()).or_default().push(rule);
+            }
+        }
+        Self(by_label)
+    }
+
+    /// See [`Service::is_closed`].
+    pub fn close(&self, ports: Service, labels: &Labels) -> bool {
+        let near = labels.iter().map(Some).chain([None]).filter_map(|label| self.0.get(&label)).flatten();
+        let own = near.filter(|rule| rule.guards(labels)).map(|rule| (*rule).clone());
+        ports.is_closed(labels, &Vec::from_iter(own))
+    }
+}
 
 impl Service {
     /// The ports in the guest that a forward leads to.

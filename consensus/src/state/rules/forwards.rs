@@ -35,23 +35,25 @@ pub(in crate::state) fn may_add(
         }
     }
     forward.at.map_or(Ok(()), |at| can_float(view, at))?;
-    let all = view.forwards()?;
-    let old = all.iter().find(|old| old.opening() == forward.opening());
+    let overlapping = view.forwards_overlapping(forward)?;
+    let old = overlapping.iter().find(|old| old.opening() == forward.opening());
     let may_replace = match old.map(|old| may_manage(view, caller, old, new_vm)) {
         Some(Err(RuleError::Read(error))) => return Err(error.into()),
         found => found.is_some_and(|allowed| allowed.is_ok()),
     };
     let gives_way = |other: &Forward| other == forward || (replace && may_replace && Some(other) == old);
-    if let Some(other) = all.iter().find(|other| other.overlaps(forward) && !gives_way(other)) {
+    if let Some(other) = overlapping.iter().find(|other| !gives_way(other)) {
         let is_replaceable = may_replace && new_vm.is_none();
         return Err(Reject::ForwardTaken { opening: other.opening(), is_replaceable }.into());
     }
-    let is_clusters = |other: &&Forward| other.target == ForwardTarget::Cluster;
-    if let Some(other) = all.iter().find(is_clusters).filter(|other| is_clusters(&forward) && Some(*other) != old) {
+    if forward.target == ForwardTarget::Cluster
+        && let Some(other) = view.forwards()?.iter().find(|other| other.target == ForwardTarget::Cluster)
+        && Some(other) != old
+    {
         let remove = "waifuctl net forward delete --cluster";
         bad("cluster", format!("the cluster has the address {} already; first: {remove}", other.opening()))?;
     }
-    if old.is_none() && all.len() >= FORWARDS_MAX {
+    if old.is_none() && view.count_forwards()? >= FORWARDS_MAX {
         bad("ports", format!("the cluster has {FORWARDS_MAX} forwards, and no more are possible; use ranges"))?;
     }
     Ok(old.cloned())

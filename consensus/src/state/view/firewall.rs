@@ -3,12 +3,13 @@
 use super::{
     super::{
         read::ReadError,
-        rows::{named, vm},
+        rows::{Cells, named, vm},
     },
     View,
 };
 use waifud_model::{
     firewall::Rule,
+    labels::Labels,
     vm::{Phase, Vm},
 };
 
@@ -18,6 +19,25 @@ impl View<'_> {
         let mut all: Vec<Rule> = named::all(*self)?;
         all.sort_by_cached_key(Rule::to_string);
         Ok(all)
+    }
+
+    /// The rules that [guard](Rule::guards) a VM with these labels and allow something, in no order, some more than once.
+    pub fn rules_allowing(&self, labels: &Labels) -> Result<Vec<Rule>, ReadError> {
+        let mut found = Vec::new();
+        for label in labels.iter() {
+            let sql = "SELECT record FROM net_rules WHERE instr(record, ?1)";
+            found.extend(self.many(sql, [packed(label)], |row| Cells::of("net_rules", row).packed::<Rule>())?);
+        }
+        found.retain(|rule| matches!(rule, Rule::Allow(_)) && rule.guards(labels));
+        Ok(found)
+    }
+
+    /// The VMs that have all of these labels, without their documents, sorted by name.
+    pub fn vms_labelled(&self, labels: &Labels) -> Result<Vec<Vm>, ReadError> {
+        let mut vms = self.vms_with(labels.iter().next().map(packed).unwrap_or_default())?;
+        vms.retain(|vm| vm.spec.labels.contains_all(labels));
+        vms.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        Ok(vms)
     }
 
     /// The VMs that a policy with these rules is made from, without their documents. Those that an older state lacks still run.
@@ -42,8 +62,13 @@ impl View<'_> {
     }
 
     /// At least the VMs with a field that is stored only if it is set. Every node asks often, and unpacking all VMs is slow.
-    fn vms_with(&self, field: &str) -> Result<Vec<Vm>, ReadError> {
+    fn vms_with(&self, field: impl AsRef<[u8]>) -> Result<Vec<Vm>, ReadError> {
         let sql = format!("SELECT {} FROM vms WHERE instr(more, ?1) ORDER BY id", vm::BRIEF_COLUMNS);
-        self.many(&sql, [field.as_bytes()], |row| Ok(vm::read_brief(row)?.vm))
+        self.many(&sql, [field.as_ref()], |row| Ok(vm::read_brief(row)?.vm))
     }
+}
+
+/// The bytes that a label has in a packed record: those of its key, then those of its value.
+fn packed((key, value): (&str, &str)) -> Vec<u8> {
+    [key, value].map(|text| rmp_serde::to_vec(text).unwrap_or_default()).concat()
 }

@@ -1,7 +1,7 @@
 //! The settings of the cluster, and how much of each node is allocated.
 
 use super::{
-    super::rows::{named, node, vm},
+    super::rows::{Cells, named, node, vm},
     ReadError, View,
 };
 use std::{
@@ -15,6 +15,7 @@ use waifud_model::{
     node::Node,
     placement::Reserved,
     size::ByteSize,
+    vm::Mac,
 };
 
 impl View<'_> {
@@ -53,6 +54,17 @@ impl View<'_> {
     /// Whether so many new VMs can get an address of a node's subnet.
     pub fn has_free_addresses(&self, node: &Node, mut count: usize) -> Result<bool, ReadError> {
         let withheld = self.withheld_addresses(None)?;
+        // A long plan would try the same addresses for each of its VMs. A VM takes at most two: its own, and that of its MAC.
+        if count > 1 {
+            let (first, last) = (node.subnet.network(), node.subnet.broadcast());
+            let sql = "SELECT count(*) FROM vms WHERE ip BETWEEN ?1 AND ?2 OR mac BETWEEN ?3 AND ?4";
+            let range = (first.to_bits(), last.to_bits(), Mac::of(first).0, Mac::of(last).0);
+            let vms = self.one(sql, range, |row| Cells::of("vms", row).plain::<u32>())?.unwrap_or_default();
+            let (size, _) = network::guest_addresses(node.subnet, None).size_hint();
+            if size >= count + withheld.len() + 2 * vms as usize {
+                return Ok(true);
+            }
+        }
         let mut addresses = network::guest_addresses(node.subnet, self.last_guest_ip(node.id)?);
         while count > 0 {
             let Some(ip) = addresses.next() else { return Ok(false) };
