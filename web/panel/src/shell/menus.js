@@ -1,4 +1,4 @@
-// The menus of the shell: the account with its settings, and the pages that do not fit into a phone's bar.
+// The menus of the shell: the account with its settings, the help, and the pages that do not fit into a phone's bar.
 import { send } from "../api/client.js";
 import { tokenText } from "../logic/history.js";
 import { dayAndTime } from "../logic/sso.js";
@@ -7,8 +7,28 @@ import { go } from "../store/route.js";
 import { signOut } from "../store/session.js";
 import { store } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
-import { showHelp } from "./keys.js";
 import { PLACES } from "./pages.js";
+
+/** @param {string} text @returns {Piece} */
+const typed = (text) => ({ text, class: "mono" });
+
+export function showHelp() {
+  ask({
+    title: "Keys and search",
+    text: "A VM is listed if it matches all words of the search.",
+    lines: [
+      [typed("/ or Ctrl+K"), "Search VMs"],
+      [typed("?"), "Show this help"],
+      [typed("Esc"), "Close a dialog"],
+      [typed("web"), "Part of the name"],
+      [typed("web-*"), "The whole name"],
+      [typed("10.77.1."), "Start of the address"],
+      [typed("node=n1 status=running"), "Node and state"],
+      [typed("template=debian-13"), "Template"],
+      [typed('team="web shop"'), "Label"],
+    ],
+  });
+}
 
 async function showSignInLink() {
   /** @type {{urls: string[], expires_at: string}} */
