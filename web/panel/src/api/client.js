@@ -92,13 +92,15 @@ export async function read(path) {
  * @param {string} [options.vmId] needed if the id of the VM is in the body or the query
  * @param {(text: string) => void} [options.onWarning] replaces the task strip, and also gets the warning of a dry run
  * @param {{planned?: string}} [options.series] dry runs that share this object count the VMs of the earlier ones
+ * @param {string} [options.revision] the change is refused unless the object still has it
  */
-export async function send(method, path, body, { vmId = vmIdIn(path), onWarning, series } = {}) {
+export async function send(method, path, body, { vmId = vmIdIn(path), onWarning, series, revision } = {}) {
   const isDryRun = path.includes("dry_run=true");
   /** @type {Record<string, string>} */
   const headers = {};
   if (!isDryRun) headers["idempotency-key"] = crypto.randomUUID();
   if (series?.planned) headers["waifu-planned"] = series.planned;
+  if (revision) headers["if-match"] = `"${revision}"`;
   if (body) headers["content-type"] = "application/json";
   for (let attempt = 1; ; attempt++) {
     try {

@@ -26,7 +26,7 @@ export function objectPage(kind, name) {
 /** Where to go after signing in: `next` if it is a page of this panel. @param {string | undefined} next */
 export function pageAfterSignIn(next) {
   return next &&
-    /^\/(?:create|import|snapshots|vms|templates|nodes|backups|alerts|tasks|network|access|approve)(?:\/[\w-][\w.-]*)*(?:\?.*)?$/.test(
+    /^\/(?:create|import|snapshots|vms|templates|nodes|backups|alerts|tasks|network|access|settings|approve)(?:\/[\w-][\w.-]*)*(?:\?.*)?$/.test(
       next,
     )
     ? next

@@ -91,11 +91,14 @@ export function asCommand(vm, count = 1) {
 /** Characters that YAML forbids, or reads as line ends, outside escapes. */
 const UNPRINTABLE = /(?![\n\t])[\p{Cc}\u2028\u2029\ufeff\ufffe\uffff]/gu;
 
+/** JSON that is also YAML. @param {unknown} value */
+const quoted = (value) =>
+  JSON.stringify(value).replace(UNPRINTABLE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
 /** A YAML scalar that is read as this text. @param {string} text */
 function scalar(text) {
   const isPlain = /^[a-z][\w./-]*$|^\d+[KMGT]$/i.test(text) && !/^(y|n|yes|no|on|off|true|false|null)$/i.test(text);
-  if (isPlain) return text;
-  return JSON.stringify(text).replace(UNPRINTABLE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+  return isPlain ? text : quoted(text);
 }
 
 /** A literal block where that keeps every byte, otherwise a quoted text. @param {string} text */
@@ -103,6 +106,12 @@ function block(text) {
   if (/^\s|\n\s*\n$|\n[ \t]+$/.test(text) || text.search(UNPRINTABLE) >= 0) return scalar(text);
   const rows = text.replace(/\n$/, "").split("\n");
   return `|${text.endsWith("\n") ? "" : "-"}\n${rows.map((row) => row && `  ${row}`).join("\n")}`;
+}
+
+/** The value of a field at the top of a YAML document. @param {unknown} value */
+export function yamlValue(value) {
+  if (typeof value !== "string") return quoted(value);
+  return value.includes("\n") ? block(value) : scalar(value);
 }
 
 /** @param {{start: boolean, name?: string, forwards?: string[]}} vm with the fields of a request */

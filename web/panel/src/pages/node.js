@@ -69,7 +69,7 @@ function editLabels({ name, labels }) {
 const editSettings = (node) => ({
   label: "Settings…",
   reason: whyNoChange("admin"),
-  run: async () => (await import("../actions/settings.js")).askForNodeSettings(node),
+  run: async () => (await import("../actions/objects.js")).askToEdit("node", node.name),
 });
 
 /** @param {ClusterNode} node @returns {Action[]} */

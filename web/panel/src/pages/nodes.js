@@ -23,7 +23,7 @@ export default view(html, () => ({
   settings: () => ({
     label: "Cluster settings…",
     reason: whyNoChange("admin"),
-    run: async () => (await import("../actions/settings.js")).askForClusterSettings(),
+    run: async () => (await import("../actions/objects.js")).askToEdit("cluster"),
   }),
   reboot,
   shutdown,

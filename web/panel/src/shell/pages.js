@@ -22,6 +22,8 @@ const PAGES = {
   tasks: { title: "Tasks", load: () => import("../pages/tasks.js") },
   network: { title: "Network", load: () => import("../pages/network.js") },
   access: { title: "Access", load: () => import("../pages/access.js") },
+  settings: { title: "Settings", load: () => import("../pages/settings.js") },
+  "settings/": { title: "Settings", load: () => import("../pages/settings.js") },
 };
 
 /** The entries of the top bar. Those with an icon are also in the bar at the bottom of a phone. */
@@ -34,6 +36,7 @@ export const PLACES = [
   { title: "Alerts", href: "/alerts" },
   { title: "Network", href: "/network" },
   { title: "Access", href: "/access" },
+  { title: "Settings", href: "/settings" },
 ];
 
 /** @param {readonly string[]} parts of the path @returns {Page | undefined} */

@@ -19,6 +19,12 @@ export function ask(dialog) {
     const element = /** @type {HTMLDialogElement} */ (life.root.querySelector("dialog"));
     const fields = dialog.fields ?? [];
     const form = Alpine.reactive({ typed: "", isBusy: false, problem: dialog.problem });
+    const reviewed = Alpine.reactive({
+      edits: 0,
+      last: /** @type {Review & {edits: number} | undefined} */ (undefined),
+    });
+    /** A review counts only until the next input, also one that came while it was requested. */
+    const review = () => (reviewed.last?.edits === reviewed.edits ? reviewed.last : undefined);
     const isUnconfirmed = () => dialog.confirm !== undefined && form.typed.trim() !== dialog.confirm;
     const openedAt = route.visit;
 
@@ -36,7 +42,10 @@ export function ask(dialog) {
         element.scrollTop = 0;
       },
     );
-    element.addEventListener("input", () => Object.assign(guard, { holdsPage: true }));
+    element.addEventListener("input", () => {
+      guard.holdsPage = true;
+      reviewed.edits++;
+    });
     // Closing, rather than only removing it, returns the focus to the button that opened it.
     life.signal.addEventListener("abort", () => {
       guard.holdsPage = false;
@@ -52,9 +61,15 @@ export function ask(dialog) {
       try {
         const blank = fields.find(({ name, required, kind }) => required && kind !== "file" && !values[name]);
         if (blank) throw new Error(`the field “${blank.label}” is empty`);
-        await dialog.run?.(values, data);
-        close();
+        if (dialog.review && !review()) {
+          reviewed.last = { edits: reviewed.edits, ...(await dialog.review(data)) };
+          requestAnimationFrame(() => element.scrollTo(0, element.scrollHeight));
+        } else {
+          await (review() ?? dialog).run?.(values, data);
+          close();
+        }
       } catch (error) {
+        reviewed.last = undefined;
         form.problem = inWordsOf(problemOf(error), fields, dialog.command);
         requestAnimationFrame(() => element.querySelector("[role=alert]")?.scrollIntoView({ block: "nearest" }));
         // The user may have closed the dialog while the request was running.
@@ -73,6 +88,9 @@ export function ask(dialog) {
       close,
       submit,
       isUnconfirmed,
+      review,
+      submitLabel: () => (dialog.review && !review() ? "Show the changes" : dialog.submit),
+      isRisky: () => (review() ?? dialog).risk,
       /** A menu closes when one of its entries has run. @param {Action} action @returns {Action} */
       entry: (action) => ({ ...action, run: () => Promise.resolve(action.run()).then(close) }),
     };

@@ -88,8 +88,17 @@ interface Dialog {
   /** True if `run` uses the queue, which then reports a failure even after the dialog was closed. */
   isQueued?: boolean;
   closed?(): void;
+  /** In place of `run`: the first submit shows what would change, and the second one does it. */
+  review?(form: FormData): Promise<Review>;
   /** The dialog stays open and shows the problem if this fails. */
   run?(values: Record<string, string>, form: FormData): unknown;
+}
+
+/** What a form would change, and the function that changes it. */
+interface Review {
+  lines: [Cell, Cell][];
+  risk: boolean;
+  run(): unknown;
 }
 
 /** Ties timers, watchers and listeners to a view, so that they end with it. */

@@ -12,6 +12,7 @@ import { clusterSteps } from "./real/cluster.mjs";
 import { failureSteps } from "./real/failures.mjs";
 import { guestSteps } from "./real/guest.mjs";
 import { nameSteps } from "./real/names.mjs";
+import { settingSteps } from "./real/settings.mjs";
 import { signInSteps } from "./real/sign-in.mjs";
 import { upkeepSteps } from "./real/upkeep.mjs";
 import { launch, newPage, runSteps } from "./support.mjs";
@@ -29,7 +30,16 @@ const lab = {
 try {
   await runSteps(
     await newPage(browser),
-    { ...signInSteps, ...guestSteps, ...upkeepSteps, ...nameSteps, ...backupSteps, ...clusterSteps, ...failureSteps },
+    {
+      ...signInSteps,
+      ...guestSteps,
+      ...upkeepSteps,
+      ...nameSteps,
+      ...backupSteps,
+      ...settingSteps,
+      ...clusterSteps,
+      ...failureSteps,
+    },
     lab,
   );
 } finally {

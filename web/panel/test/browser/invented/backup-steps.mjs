@@ -61,7 +61,7 @@ export const backupSteps = {
     await refused(page);
   },
 
-  async "schedules and alerts send the right requests"(page) {
+  async "schedules send the right requests"(page) {
     const body = async (opener, label, values) => {
       await button(page, opener).click();
       const request = await sentBy(page, () => submit(page, label, values));
@@ -80,10 +80,6 @@ export const backupSteps = {
       cluster: false,
       target: "nas",
     });
-    await link(page, "Alerts").click();
-    await row(page, "Webhook").waitFor();
-    await inspect(page);
-    assert.deepEqual(await body("End alerts by webhook", "End them"), { webhook: "" });
   },
 
   async "a backup is restored after its plan, verified, read and deleted"(page) {

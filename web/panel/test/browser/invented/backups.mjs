@@ -81,7 +81,6 @@ export function inventBackups(vms, ago) {
       },
       { cluster: false, labels: { env: "prod" }, target: "offsite", every: "1w", keep: "4w,6mo" },
     ],
-    "/notify": { webhook: "https://chat.example.org" },
     "POST /backups/*/restore": {
       vm: vms.find(({ name }) => name === "shop-web-1"),
       replaced: "shop-web-1-old",

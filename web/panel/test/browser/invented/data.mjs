@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { inventBackups } from "./backups.mjs";
 import { inventFirewall } from "./firewall.mjs";
 import { inventForwards } from "./forwards.mjs";
+import { inventObjects } from "./objects.mjs";
 import { inventReplicas } from "./replicas.mjs";
 import { inventSso } from "./sso.mjs";
 
@@ -186,7 +187,7 @@ export function inventCluster(count = NAMES.length) {
       expires_at: ago(-600),
     },
     "/cluster": { answered_by: "yuzu", quorum: true, feature_level: 5, advice: [silence] },
-    "/cluster/settings": { time_zone: "Europe/Berlin", overcommit: { running_only: false, disk: 1 } },
+    ...inventObjects(),
     "/schema/vm-settings": JSON.parse(readFileSync(new URL("../../vm-settings.json", import.meta.url))),
     "/vms": vms,
     "/nodes": NODES.map((name, index) => inventNode(name, index, vms)),

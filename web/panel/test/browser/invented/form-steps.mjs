@@ -1,6 +1,6 @@
 // The forms for a new VM, for settings and for times: what they show, and what they send.
 import assert from "node:assert/strict";
-import { button, closeDialog, dialog, field, inspect, sees, submit, visit } from "../support.mjs";
+import { button, closeDialog, dialog, field, inspect, sees, submit } from "../support.mjs";
 import { inventCluster } from "./data.mjs";
 
 async function open(page, cluster, path) {
@@ -58,7 +58,7 @@ export const formSteps = {
     });
   },
 
-  async "schedules have a time of day, and settings send only what has changed"(page, cluster) {
+  async "schedules have a time of day"(page, cluster) {
     await open(page, cluster, "/backups");
     await sees(page, "1d at mon-fri 03:00");
     await button(page, "Edit the schedule: All VMs to nas").click();
@@ -67,13 +67,5 @@ export const formSteps = {
       "Verify the newest at: days": { option: "sun" },
     });
     assert.deepEqual([at, verify_at], ["mon-fri 03:00", "sun 05:30"]);
-    await visit(page, "/nodes");
-    await button(page, "Cluster settings…").click();
-    assert.deepEqual(await sent(page, "Save", { "Time zone": "Asia/Tokyo" }), { time_zone: "Asia/Tokyo" });
-    await visit(page, "/nodes/yuzu");
-    await button(page, "Settings…").click();
-    assert.deepEqual(await sent(page, "Save", { "Count the memory of": { option: "running" } }), {
-      running_only: true,
-    });
   },
 };

@@ -84,12 +84,6 @@ export const pageSteps = {
     assert.doesNotMatch(await line("dns-1"), /It stays if/);
   },
 
-  async "a name alone gives alerts nothing to test"(page, cluster) {
-    await open(page, cluster, "/alerts", (answers) => Object.assign(answers, { "/notify": { name: "cellar" } }));
-    await sees(page, "cellar");
-    assert.equal(await button(page, "Send a test").getAttribute("title"), "Nothing is set up.");
-  },
-
   async "a data disk named root differs from the root disk"(page, cluster) {
     await open(page, cluster, "/vms/wiki/hardware", (answers) => {
       vmOf(answers, "wiki").disks = { root: 2 ** 30 };
@@ -188,10 +182,10 @@ export const pageSteps = {
   },
 
   async "sections show that they load, until their read fails"(page, cluster) {
-    await page.route("**/api/v1/notify?*", () => {});
+    await page.route("**/api/v1/objects", () => {});
     await open(page, cluster, "/alerts");
     await loading(page).waitFor();
-    await page.unroute("**/api/v1/notify?*");
+    await page.unroute("**/api/v1/objects");
 
     const essential = ["/session", "/cluster", "/vms", "/nodes", "/templates"];
     cluster.answers = Object.fromEntries(essential.map((path) => [path, cluster.answers[path]]));

@@ -4,7 +4,7 @@ import { button, closed, dialog, field, row, sees, submit, visit } from "../supp
 import { isInState, vmMenu } from "./guest.mjs";
 
 /** Sends a request as another user would, without the panel. */
-async function api(page, method, path, body) {
+export async function api(page, method, path, body) {
   const { isOk, text } = await page.evaluate(
     async ([url, init]) => {
       const response = await fetch(url, init);
