@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must end")]
 
+#[path = "client/batches.rs"]
+mod batches;
 mod fake;
 
 use axum::{

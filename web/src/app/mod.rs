@@ -9,6 +9,7 @@ pub(crate) mod metrics;
 pub(crate) mod placing;
 pub(crate) mod rates;
 pub(crate) mod request_id;
+pub(crate) mod shared_answers;
 pub(crate) mod sign_ins;
 pub(crate) mod takeover;
 mod uploads;

@@ -9,64 +9,77 @@ use crate::{
 };
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
+use waifud_consensus::state::{ReadError, View};
 use waifud_control::{
     error::ControlError,
     forwards::{Forwarded, Forwards},
 };
 use waifud_model::{
-    firewall::{Allow, Rule, Service, Source},
-    forward::Forward,
+    firewall::{Allow, Guards, Rule, Service, Source},
+    forward::{Forward, ForwardTarget},
     labels::Labels,
     scope::Scope,
     vm::Vm,
 };
 
-/// `new_vm` is its target, if that is not recorded yet. Adding a forward that exists changes nothing, and is not refused.
-pub(super) async fn refuse(app: &App, scope: &Scope, forward: &Forward, new_vm: Option<Vm>) -> Result<(), Failure> {
+/// `forwarded` includes its VM if that `is_new`, and so not recorded yet. Adding a forward that exists changes nothing, and is not refused.
+pub(super) fn refusal(
+    view: &View<'_>,
+    scope: &Scope,
+    forwarded: &Forwarded,
+    exists: bool,
+    is_new: bool,
+) -> Result<Option<ControlError>, ReadError> {
+    let forward = &forwarded.forward;
     if !scope.is_whole() && !forward.from.is_empty() {
-        return refuse_beyond_scope(app, scope, forward).await;
+        return beyond_scope(view, scope, forwarded);
     }
-    let new = forward.clone();
-    let read = app.consensus.read(move |view| {
-        let added = if view.forwards()?.contains(&new) { Vec::new() } else { vec![new] };
-        Ok((view.net_rules()?, Forwards::of(view, added)?))
-    });
-    let (rules, mut forwards) = read.await?;
-    let Some(mut forwarded) = forwards.all.pop() else { return Ok(()) };
-    let (field, remedy) = match new_vm {
-        Some(_) => ("forwards", "create the VM without this forward, and add it with the networks that may connect"),
-        None => ("from", "name the networks that may connect"),
+    if exists || !forward.from.is_empty() {
+        return Ok(None);
+    }
+    let rules = match (&forwarded.vms[..], &forward.target) {
+        ([], ForwardTarget::Labels(labels)) => view.rules_allowing(labels)?,
+        ([], _) => Vec::new(),
+        ([vm], _) => view.rules_allowing(&vm.spec.labels)?,
+        _ => view.net_rules()?,
     };
-    forwarded.vms.extend(new_vm.map(Arc::new));
-    let Some(closed) = closed_target(&forwarded, &rules) else { return Ok(()) };
+    let (field, remedy) = match is_new {
+        true => ("forwards", "create the VM without this forward, and add it with the networks that may connect"),
+        false => ("from", "name the networks that may connect"),
+    };
+    let Some(closed) = closed_target(forwarded, &Guards::new(&rules)) else { return Ok(None) };
     let ports = Service::behind(forward.ports);
     let why = format!(
         "the firewall closes {closed}, but this forward would admit everyone; {remedy}, or add a rule that allows {ports} from anywhere"
     );
-    Err(ControlError::Field { field, why }.into())
+    Ok(Some(ControlError::Field { field, why }))
 }
 
 /// The networks of a forward pass the rules. So a team must not name those that the rules of others keep out of its VMs.
-async fn refuse_beyond_scope(app: &App, scope: &Scope, forward: &Forward) -> Result<(), Failure> {
-    let new = forward.clone();
-    let (rules, forwards) = app.consensus.read(|view| Ok((view.net_rules()?, Forwards::of(view, vec![new])?))).await?;
+fn beyond_scope(
+    view: &View<'_>,
+    scope: &Scope,
+    Forwarded { forward, vms, .. }: &Forwarded,
+) -> Result<Option<ControlError>, ReadError> {
+    let rules = view.net_rules()?;
     let ports = Service::behind(forward.ports);
     let is_foreign = |rule: &&Rule| matches!(rule, Rule::Allow(allow) if !scope.has(&allow.to));
-    for vm in forwards.all.iter().flat_map(|one| &one.vms) {
+    for vm in vms {
         let needed = |network| Allow { to: vm.spec.labels.clone(), ports, from: Source::Network(network) };
         if rules.iter().filter(is_foreign).any(|rule| rule.guards(&vm.spec.labels))
             && let Some(network) = forward.from.iter().find(|network| needed(**network).admits_more_than(&rules))
         {
             let why = format!("rules outside the token's scope keep {network} from {ports} of {}", vm.name);
-            return Err(ControlError::Field { field: "from", why }.into());
+            return Ok(Some(ControlError::Field { field: "from", why }));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Names the forwards whose port a change of the rules closes.
 pub(super) async fn after_change(app: &App, before: &[Rule], after: &[Rule]) -> Result<Vec<String>, Failure> {
     let forwards = app.consensus.read(Forwards::read).await?;
+    let (before, after) = (&Guards::new(before), &Guards::new(after));
     let new = forwards.all.iter().filter(|one| closed_target(one, before).is_none());
     Ok(new.filter_map(|one| conflict(one, after)).map(|conflict| conflict.to_string()).collect())
 }
@@ -78,6 +91,7 @@ pub(super) async fn after_labels(app: &App, vm: &Vm, labels: &Labels) -> Result<
     }
     let read = app.consensus.read(|view| Ok((view.net_rules()?, view.forwards()?, view.settings()?, view.level()?)));
     let (rules, forwards, settings, level) = read.await?;
+    let rules = Guards::new(&rules);
     let mut after = vm.clone();
     after.spec.labels = labels.clone();
     let conflict_of = |forward: &Forward, vm: &Vm| {
@@ -96,6 +110,7 @@ pub(crate) async fn findings(app: &App, scope: &Scope) -> Result<Vec<Finding>, F
         one.vms.retain(|vm| vm.node == app.node && scope.has(&vm.spec.labels));
         !one.vms.is_empty()
     });
+    let rules = Guards::new(&rules);
     let means = "the forward and the rules do not agree on who may connect";
     let warning = |Conflict { seen, command }| Finding::warning(Check::OpenForwards, seen, means, command);
     Ok(forwards.all.iter().filter_map(|one| conflict(one, &rules)).map(warning).collect())

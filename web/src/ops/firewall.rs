@@ -1,7 +1,7 @@
 //! Adds and deletes rules of the firewall, and says which VMs a change closes or leaves without their rules.
 
 use crate::{app::App, problem::Failure, view::firewall::Seen};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{
     firewall::{NetRuleSpec, NetRulesChange, NetRulesChanged},
     vm_change::Loss,
@@ -91,7 +91,16 @@ async fn mistakes(app: &App, rules: &[Rule], seen: &Seen) -> Result<BTreeSet<Str
     let mut tokens = app.consensus.read(|view| view.api_tokens()).await?;
     tokens.retain(|token| token.role >= Role::Operator && !token.scope.is_whole());
     let mut notes = BTreeSet::new();
-    let having = |labels: &Labels| Vec::from_iter(seen.vms.iter().filter(|vm| vm.spec.labels.contains_all(labels)));
+    let mut by_label = BTreeMap::<_, Vec<_>>::new();
+    for vm in &seen.vms {
+        vm.spec.labels.iter().for_each(|label| by_label.entry(label).or_default().push(vm));
+    }
+    let having = |labels: &Labels| {
+        let lists = labels.iter().map(|label| by_label.get(&label).map_or(&[][..], Vec::as_slice));
+        let fewest = lists.min_by_key(|list| list.len()).unwrap_or_default();
+        Vec::from_iter(fewest.iter().copied().filter(|vm| vm.spec.labels.contains_all(labels)))
+    };
+    let isolates = seen.rules.iter().any(|rule| matches!(rule, Rule::Isolate(_)));
     let mut keys = Vec::new();
     for rule in rules {
         let (to, from) = match rule {
@@ -109,7 +118,8 @@ async fn mistakes(app: &App, rules: &[Rule], seen: &Seen) -> Result<BTreeSet<Str
         notes.extend(names(passive.into_iter()).map(|vms| format!("this does not admit the passive {vms}")));
         let is_apart = |vm: &&Vm, other: &&Vm| vm.id == other.id || seen.policy.services(vm.ip, other.ip).is_empty();
         let targets = having(to);
-        if (1..=PAIRS_MAX).contains(&(senders.len() * targets.len()))
+        if isolates
+            && (1..=PAIRS_MAX).contains(&(senders.len() * targets.len()))
             && senders != targets
             && senders.iter().all(|vm| targets.iter().all(|to| is_apart(vm, to)))
         {

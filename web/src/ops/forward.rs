@@ -2,18 +2,28 @@
 //! asked first.
 
 use super::{closed_forwards, vm_change::find};
-use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of, view};
+use crate::{
+    app::{
+        App,
+        shared_answers::{self, Question},
+    },
+    caller::Caller,
+    problem::Failure,
+    request::forward::list_of,
+    view,
+};
 use futures::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
+    sync::Arc,
 };
 use waifud_api::{
     forward::{self as wire, ForwardCreate, ForwardCreateQuery, ForwardObstacle, ObstacleQuery},
     paths,
     problem::ProblemCode,
 };
-use waifud_consensus::state::View;
+use waifud_consensus::state::{ReadError, View};
 use waifud_control::{
     error::ControlError,
     forwards::Forwards,
@@ -25,12 +35,15 @@ use waifud_model::{
     forward::{Forward, ForwardCommand, ForwardTarget, PortRange, Ports, Protocol, is_global},
     ids::{ForwardId, NodeId},
     name::NodeName,
+    scope::Scope,
     token::Role,
     vm::Vm,
 };
 
 /// How many hosts ask their LAN for a new floating address. One would do if it answers.
 const ASKING_MAX: usize = 2;
+/// A block has 128 ports.
+const BLOCK_MASK: u16 = 127;
 
 pub(crate) async fn add(
     app: &App,
@@ -43,9 +56,7 @@ pub(crate) async fn add(
     let (done, mut warnings) = match author.replay(&app.consensus).await? {
         Some(earlier) => (Done { index: earlier.index, replayed: true, value: () }, Vec::new()),
         None => {
-            let mut warnings = check(app, caller, &forward, replace, None).await?;
-            closed_forwards::refuse(app, &caller.scope, &forward, None).await?;
-            warnings.extend(replaced_by(app, &forward).await?);
+            let warnings = check(app, caller, &forward, replace, None).await?;
             let command = ForwardCommand::Add { forward: forward.clone(), replace };
             (if dry_run { Done::unchanged(&app.consensus, ()) } else { commit(app, author, command).await? }, warnings)
         }
@@ -53,8 +64,8 @@ pub(crate) async fn add(
     warnings.extend(of_labels(app, caller, &forward).await?);
     // The holder of its address depends on the other forwards there.
     let read = app.consensus.read(move |view| {
-        let mut all = view.forwards()?;
-        all.retain(|other| other.at.is_some() && other.at == forward.at && !other.overlaps(&forward));
+        let mut all = forward.at.map(|at| view.forwards_at(at)).transpose()?.unwrap_or_default();
+        all.retain(|other| !other.overlaps(&forward));
         Forwards::of(view, [vec![forward], all].concat())
     });
     let (forwards, observed) = (read.await?, app.observed());
@@ -63,17 +74,36 @@ pub(crate) async fn add(
     Ok(done.map(|()| wire::Forward { warnings, ..shown }))
 }
 
-/// Names the forward whose place this one takes. The rule has checked that the caller may manage that one.
-async fn replaced_by(app: &App, new: &Forward) -> Result<Option<String>, Failure> {
-    let new = new.clone();
-    let read = app.consensus.read(move |view| {
-        let old = view.forwards()?.into_iter().find(|old| old.opening() == new.opening() && *old != new);
-        Forwards::of(view, Vec::from_iter(old))
-    });
-    Ok(read.await?.all.pop().map(|old| {
-        let to = old.named.map_or_else(|| old.forward.target.to_string(), |vm| vm.name.to_string());
-        format!("it replaces {}, which led to {to}", old.forward)
-    }))
+/// What the state has for a forward that its rule allows.
+struct Surroundings {
+    /// The forward itself, and the hosts.
+    forwards: Forwards,
+    /// Whether the cluster already has its ports or its address, so that no host needs to be asked.
+    is_ours: bool,
+    exists: bool,
+    closed: Option<ControlError>,
+    /// Names the forward whose place it takes. The rule has checked that the caller may manage that one.
+    replaces: Option<String>,
+}
+
+impl Surroundings {
+    fn read(view: &View<'_>, scope: &Scope, new: &Forward, new_vm: Option<Vm>) -> Result<Self, ReadError> {
+        let near = new.at.map_or_else(|| view.forwards_overlapping(new), |at| view.forwards_at(at))?;
+        let exists = near.contains(new);
+        let is_new = new_vm.is_some();
+        let mut forwards = Forwards::of(view, vec![new.clone()])?;
+        let mut closed = None;
+        if let Some(forwarded) = forwards.all.first_mut() {
+            forwarded.vms.extend(new_vm.map(Arc::new));
+            closed = closed_forwards::refusal(view, scope, forwarded, exists, is_new)?;
+        }
+        let old = near.iter().find(|old| old.overlaps(new) && old.opening() == new.opening() && *old != new);
+        let replaces = Forwards::of(view, Vec::from_iter(old.cloned()))?.all.pop().map(|old| {
+            let to = old.named.map_or_else(|| old.forward.target.to_string(), |vm| vm.name.to_string());
+            format!("it replaces {}, which led to {to}", old.forward)
+        });
+        Ok(Self { forwards, is_ours: !near.is_empty(), exists, closed, replaces })
+    }
 }
 
 pub(crate) async fn delete(app: &App, author: &Author, id: ForwardId) -> Result<Done<()>, Failure> {
@@ -92,8 +122,7 @@ pub(super) async fn check_for_new(app: &App, caller: &Caller, create: &CreateVm)
     for ports in &create.forwards {
         let vm = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
         let forward = Forward::to_vm(vm.id, *ports);
-        warnings.extend(check(app, caller, &forward, false, Some(vm.clone())).await?);
-        closed_forwards::refuse(app, &caller.scope, &forward, Some(vm)).await?;
+        warnings.extend(check(app, caller, &forward, false, Some(vm)).await?);
     }
     Ok(warnings)
 }
@@ -149,7 +178,7 @@ fn api_ports(app: &App, at: Option<Ipv4Addr>) -> Result<Ports, Failure> {
     Ok(Ports { outer: range, protocol: Protocol::Tcp, inner: range })
 }
 
-/// Asks the state's rule, and then the hosts. Returns warnings.
+/// Asks the state's rule, then the hosts, and then the firewall. Returns warnings.
 async fn check(
     app: &App,
     caller: &Caller,
@@ -157,16 +186,14 @@ async fn check(
     replace: bool,
     new_vm: Option<Vm>,
 ) -> Result<Vec<String>, Failure> {
-    let (actor, tried) = (caller.actor.clone(), forward.clone());
-    let rule = move |view: &View<'_>| view.try_forward(&actor, &tried, replace, new_vm.as_ref());
-    propose::dry_run(&app.consensus, &caller.scope, rule).await?;
-    let new = forward.clone();
-    let read = app.consensus.read(move |view| {
-        let is_ours = |other: &Forward| other.at == new.at && (new.at.is_some() || other.overlaps(&new));
-        let all = view.forwards()?;
-        Ok((all.iter().any(is_ours), all.contains(&new), Forwards::of(view, vec![new.clone()])?))
-    });
-    let ((is_ours, exists, forwards), observed) = (read.await?, app.observed());
+    let (Caller { actor, scope, .. }, new) = (caller.clone(), forward.clone());
+    let rule = move |view: &View<'_>| match view.try_forward(&actor, &new, replace, new_vm.as_ref())? {
+        Ok(()) => Surroundings::read(view, &scope, &new, new_vm).map(Ok),
+        Err(reject) => Ok(Err(reject)),
+    };
+    let Surroundings { forwards, is_ours, exists, closed, replaces } =
+        propose::dry_run(&app.consensus, &caller.scope, rule).await?;
+    let observed = app.observed();
     if let Some(at) = forward.at.filter(|at| is_global(*at) && forward.from.is_empty() && !exists) {
         let why =
             format!("{at} is a global address, so name the networks that may connect; 0.0.0.0/0 is the whole internet");
@@ -178,7 +205,7 @@ async fn check(
     };
     asked.retain(|_| !is_ours);
     let query = ObstacleQuery { ports: forward.ports, global: !forward.from.is_empty(), at: forward.at };
-    let answers = join_all(asked.iter().map(|(node, _)| ask(app, caller, *node, query))).await;
+    let answers = join_all(asked.iter().map(|(node, _)| ask_sparingly(app, caller, *node, query))).await;
     for ((_, node), answer) in asked.iter().zip(answers) {
         match answer.map(|obstacle| obstacle.found) {
             None => {
@@ -194,7 +221,8 @@ async fn check(
             }
         }
     }
-    Ok(warnings)
+    warnings.extend(replaces);
+    closed.map_or(Ok(warnings), |refusal| Err(refusal.into()))
 }
 
 /// The hosts to ask, and warnings.
@@ -266,6 +294,22 @@ fn hosts_for_ports<'a>(
     Ok((live.map(|(id, name, _)| (id, name)).collect(), Vec::from_iter(warning)))
 }
 
+/// Within a batch, a host is first asked about the whole block of the ports. If that is free, its other forwards need no question.
+async fn ask_sparingly(app: &App, caller: &Caller, node: NodeId, query: ObstacleQuery) -> Option<ForwardObstacle> {
+    if let ObstacleQuery { ports: Some(Ports { outer, protocol, .. }), global, at: None } = query {
+        let block = PortRange { first: (outer.first & !BLOCK_MASK).max(1), last: outer.last | BLOCK_MASK };
+        let ports = Ports { outer: block, protocol, inner: block };
+        let is_free = || async move {
+            let answer = ask(app, caller, node, ObstacleQuery { ports: Some(ports), ..query }).await;
+            answer.is_some_and(|obstacle| obstacle.found.is_none())
+        };
+        if shared_answers::once(Question::AreFree { node, ports, global }, is_free).await == Some(true) {
+            return Some(ForwardObstacle { found: None });
+        }
+    }
+    ask(app, caller, node, query).await
+}
+
 /// None if the host does not answer.
 async fn ask(app: &App, caller: &Caller, node: NodeId, query: ObstacleQuery) -> Option<ForwardObstacle> {
     if node == app.node {
@@ -294,11 +338,11 @@ pub(crate) async fn own_obstacle(app: &App, caller: &Caller, query: ObstacleQuer
 /// Warnings about a forward by label: it may have no VMs, or those of a team that has chosen the labels itself.
 async fn of_labels(app: &App, caller: &Caller, forward: &Forward) -> Result<Vec<String>, Failure> {
     let ForwardTarget::Labels(labels) = &forward.target else { return Ok(Vec::new()) };
-    let (mut vms, mut tokens) = app.consensus.read(|view| Ok((view.vms_brief()?, view.api_tokens()?))).await?;
-    let has_passive = vms.iter().any(|brief| {
-        brief.vm.spec.passive && caller.scope.has(&brief.vm.spec.labels) && brief.vm.spec.labels.contains_all(labels)
-    });
-    vms.retain(|brief| forward.reaches(&brief.vm));
+    let wanted = labels.clone();
+    let (mut vms, mut tokens) =
+        app.consensus.read(move |view| Ok((view.vms_labelled(&wanted)?, view.api_tokens()?))).await?;
+    let has_passive = vms.iter().any(|vm| vm.spec.passive && caller.scope.has(&vm.spec.labels));
+    vms.retain(|vm| forward.reaches(vm));
     if vms.is_empty() && has_passive {
         return Ok(vec![format!("only passive VMs have {}: waifuctl set VM --passive no", forward.target)]);
     }
@@ -310,5 +354,5 @@ async fn of_labels(app: &App, caller: &Caller, forward: &Forward) -> Result<Vec<
         let scope = &tokens.iter().find(|token| token.scope.has(&vm.spec.labels))?.scope;
         Some(format!("it reaches {}, whose labels the holder of a token for {scope} may have chosen", vm.name))
     };
-    Ok(vms.iter().filter_map(|brief| warning(&brief.vm)).collect())
+    Ok(vms.iter().filter_map(warning).collect())
 }

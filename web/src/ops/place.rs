@@ -1,6 +1,12 @@
 //! Checks the node that placement has chosen, and converts that decision for the API.
 
-use crate::{app::App, caller::Caller};
+use crate::{
+    app::{
+        App,
+        shared_answers::{self, Question},
+    },
+    caller::Caller,
+};
 use axum::body::Body;
 use http::Request;
 use std::time::Duration;
@@ -27,7 +33,7 @@ pub(crate) async fn on_answering_node(
 ) -> Result<Decision, PlacementError> {
     loop {
         let mut decision = place(candidates)?;
-        if decision.node == app.node || app.placing.answers(decision.node, answers(app, decision.node)).await {
+        if decision.node == app.node || is_up(app, decision.node).await {
             if judge::confirm(app, spec, &mut decision, candidates).await {
                 return Ok(decision);
             }
@@ -36,6 +42,14 @@ pub(crate) async fn on_answering_node(
         tracing::info!(node = %decision.name, "the node that was chosen for a VM does not answer");
         let silent = candidates.iter_mut().filter(|candidate| candidate.id == decision.node);
         silent.for_each(|candidate| candidate.alive = false);
+    }
+}
+
+async fn is_up(app: &App, node: NodeId) -> bool {
+    let ask = || app.placing.answers(node, answers(app, node));
+    match shared_answers::once(Question::IsUp(node), ask).await {
+        Some(is_up) => is_up,
+        None => ask().await,
     }
 }
 

@@ -12,7 +12,7 @@ use waifud_control::{
     ports::Observed,
 };
 use waifud_model::{
-    firewall::{Rule, Service, spelled},
+    firewall::{Guards, Rule, Service, spelled},
     forward::ForwardTarget,
     ids::NodeId,
     scope::Scope,
@@ -29,6 +29,7 @@ pub(crate) fn list(
     of: Option<&Vm>,
 ) -> Vec<wire::Forward> {
     let holders = forwards.holders(observed);
+    let guards = Guards::new(rules);
     let is_listed = |Forwarded { forward, vms, named, .. }: &&Forwarded| {
         let mut vms = vms.iter().chain(named);
         match (of, &forward.target) {
@@ -41,7 +42,7 @@ pub(crate) fn list(
     let with_warning = |one: &Forwarded| {
         let mut own = one.clone();
         own.vms.retain(|vm| scope.has(&vm.spec.labels) && of.is_none_or(|of| of.id == vm.id));
-        let warnings = Vec::from_iter(conflict(&own, rules).map(|conflict| conflict.to_string()));
+        let warnings = Vec::from_iter(conflict(&own, &guards).map(|conflict| conflict.to_string()));
         wire::Forward { warnings, ..shown(forwards, one, &holders, observed, scope) }
     };
     forwards.all.iter().filter(is_listed).map(with_warning).collect()
@@ -98,7 +99,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-pub(crate) fn conflict(forwarded: &Forwarded, rules: &[Rule]) -> Option<Conflict> {
+pub(crate) fn conflict(forwarded: &Forwarded, rules: &Guards<'_>) -> Option<Conflict> {
     let (closed, forward) = (closed_target(forwarded, rules)?, &forwarded.forward);
     let opening = forward.opening();
     let seen = match forwarded.passes_rules {
@@ -112,11 +113,11 @@ pub(crate) fn conflict(forwarded: &Forwarded, rules: &[Rule]) -> Option<Conflict
 }
 
 /// The first closed VM of a forward without networks. Its labels stand for the VMs that do not exist yet.
-pub(crate) fn closed_target(Forwarded { forward, vms, .. }: &Forwarded, rules: &[Rule]) -> Option<String> {
+pub(crate) fn closed_target(Forwarded { forward, vms, .. }: &Forwarded, rules: &Guards<'_>) -> Option<String> {
     let ports = Service::behind(forward.ports);
     match &forward.target {
         _ if !forward.from.is_empty() => None,
-        ForwardTarget::Labels(labels) if vms.is_empty() => ports.is_closed(labels, rules).then(|| spelled(labels)),
-        _ => vms.iter().find(|vm| ports.is_closed(&vm.spec.labels, rules)).map(|vm| vm.name.to_string()),
+        ForwardTarget::Labels(labels) if vms.is_empty() => rules.close(ports, labels).then(|| spelled(labels)),
+        _ => vms.iter().find(|vm| rules.close(ports, &vm.spec.labels)).map(|vm| vm.name.to_string()),
     }
 }

@@ -113,8 +113,6 @@ impl Client {
             answer_timeout: Some(self.inner.config.answer_timeout),
         };
         let request = if self.unchecked { request.header(headers::UNCHECKED, true) } else { request };
-        let planned = self.planned.as_ref().and_then(|last| last.lock().clone());
-        let request = planned.into_iter().fold(request, |request, last| request.header(headers::PLANNED, last));
         request.header(headers::IDEMPOTENCY_KEY, key)
     }
 

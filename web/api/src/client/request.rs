@@ -16,7 +16,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use reqwest::{Method, Response, header::CONTENT_TYPE};
+use reqwest::{Method, RequestBuilder, Response, header::CONTENT_TYPE};
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::Instant;
 use waifud_common::retry::backoff;
@@ -81,6 +81,19 @@ impl Request {
     }
 }
 
+/// Why a request has no response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Lost {
+    NotSent(String),
+    NotAnswered(String),
+    /// Its time limit has passed.
+    Late,
+}
+
+impl Lost {
+    pub(super) const LATE: &str = "no answer in time";
+}
+
 enum Attempt {
     Success(Response),
     /// The request was not sent, so it is always safe to try another endpoint.
@@ -122,11 +135,6 @@ impl Client {
             let reason = match self.attempt(number, request).await? {
                 Attempt::Success(response) => {
                     self.inner.preferred.store(number, Ordering::Relaxed);
-                    if let Some((last, value)) =
-                        self.planned.as_ref().zip(response.headers().get(crate::headers::PLANNED))
-                    {
-                        *last.lock() = value.to_str().ok().map(str::to_owned);
-                    }
                     return Ok(Ok((endpoint.clone(), response)));
                 }
                 Attempt::Momentary(problem) => {
@@ -153,42 +161,15 @@ impl Client {
     }
 
     async fn attempt(&self, number: usize, request: &Request) -> Result<Attempt, ClientError> {
-        let host = &self.inner.hosts[number];
-        let mut builder = host.http.request(request.method.clone(), format!("{}{}", host.base, request.path));
-        for (name, value) in &request.headers {
-            builder = builder.header(*name, value);
-        }
-        let index = self.inner.index.load(Ordering::Relaxed);
-        if index > 0 {
-            builder = builder.header(headers::INDEX, index);
-        }
-        if let Some(id) = self.expected_vm(&request.path) {
-            builder = builder.header(headers::VM_ID, id.to_string());
-        }
-        if self.inner.config.linearizable {
-            builder = builder.header(headers::CONSISTENCY, "linearizable");
-        }
-        builder = match &request.body {
-            Body::Empty => builder,
-            Body::Json(json) => builder.header(CONTENT_TYPE, "application/json").body(json.clone()),
-            Body::Streamed(open) => builder.header(CONTENT_TYPE, headers::OCTET_STREAM).body(open()),
-            Body::Opened(open) => {
-                let (body, length) = open().await?;
-                builder
-                    .header(CONTENT_TYPE, headers::OCTET_STREAM)
-                    .header(reqwest::header::CONTENT_LENGTH, length)
-                    .body(body)
-            }
-        };
-        let sent = match request.answer_timeout {
-            Some(limit) => tokio::time::timeout(limit, builder.send()).await,
-            None => Ok(builder.send().await),
+        let sent = match self.batched(number, request).await {
+            Some(sent) => sent,
+            None => self.exchange(self.whole(number, request).await?, request.answer_timeout).await,
         };
         let response = match sent {
-            Err(_) => return Ok(Attempt::NotAnswered("no answer in time".to_owned())),
-            Ok(Err(error)) if error.is_connect() => return Ok(Attempt::NotSent(plain(&error))),
-            Ok(Err(error)) => return Ok(Attempt::NotAnswered(plain(&error))),
-            Ok(Ok(response)) => response,
+            Ok(response) => response,
+            Err(Lost::NotSent(reason)) => return Ok(Attempt::NotSent(reason)),
+            Err(Lost::NotAnswered(reason)) => return Ok(Attempt::NotAnswered(reason)),
+            Err(Lost::Late) => return Ok(Attempt::NotAnswered(Lost::LATE.to_owned())),
         };
         self.remember(&response);
         if response.status().is_success() {
@@ -204,6 +185,66 @@ impl Client {
         } else {
             Err(ClientError::Problem(Box::new(problem)))
         }
+    }
+
+    /// The headers that belong to one request, also within a batch.
+    pub(super) fn own_headers(&self, request: &Request) -> impl Iterator<Item = (&'static str, String)> {
+        let expected = self.expected_vm(&request.path).map(|id| (headers::VM_ID, id.to_string()));
+        request.headers.iter().cloned().chain(expected)
+    }
+
+    /// Begins a request with the headers that follow from earlier answers and from the configuration.
+    pub(super) fn builder(&self, number: usize, method: Method, path: &str) -> RequestBuilder {
+        let host = &self.inner.hosts[number];
+        let planned = self.planned.as_ref().filter(|_| method != Method::GET).and_then(|last| last.lock().clone());
+        let mut builder = host.http.request(method, format!("{}{path}", host.base));
+        if let Some(planned) = planned {
+            builder = builder.header(headers::PLANNED, planned);
+        }
+        let index = self.inner.index.load(Ordering::Relaxed);
+        if index > 0 {
+            builder = builder.header(headers::INDEX, index);
+        }
+        if self.inner.config.linearizable {
+            builder = builder.header(headers::CONSISTENCY, "linearizable");
+        }
+        builder
+    }
+
+    async fn whole(&self, number: usize, request: &Request) -> Result<RequestBuilder, ClientError> {
+        let mut builder = self.builder(number, request.method.clone(), &request.path);
+        for (name, value) in self.own_headers(request) {
+            builder = builder.header(name, value);
+        }
+        Ok(match &request.body {
+            Body::Empty => builder,
+            Body::Json(json) => builder.header(CONTENT_TYPE, "application/json").body(json.clone()),
+            Body::Streamed(open) => builder.header(CONTENT_TYPE, headers::OCTET_STREAM).body(open()),
+            Body::Opened(open) => {
+                let (body, length) = open().await?;
+                builder
+                    .header(CONTENT_TYPE, headers::OCTET_STREAM)
+                    .header(reqwest::header::CONTENT_LENGTH, length)
+                    .body(body)
+            }
+        })
+    }
+
+    /// Sends one HTTP request, and notes what its answer has planned.
+    pub(super) async fn exchange(&self, builder: RequestBuilder, limit: Option<Duration>) -> Result<Response, Lost> {
+        let sent = match limit {
+            Some(limit) => tokio::time::timeout(limit, builder.send()).await.map_err(|_| Lost::Late)?,
+            None => builder.send().await,
+        };
+        let response = match sent {
+            Ok(response) => response,
+            Err(error) if error.is_connect() => return Err(Lost::NotSent(plain(&error))),
+            Err(error) => return Err(Lost::NotAnswered(plain(&error))),
+        };
+        if let Some((last, value)) = self.planned.as_ref().zip(response.headers().get(headers::PLANNED)) {
+            *last.lock() = value.to_str().ok().map(str::to_owned);
+        }
+        Ok(response)
     }
 
     /// Remembers the highest index, because later requests ask for a state that has applied it, and the CAs.
