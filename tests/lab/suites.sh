@@ -143,7 +143,7 @@ suite tools slow 12 ctl/{ansible,src/commands/inventory.rs} node/backup/src/noti
 tools() { tests/lab/contract.sh tools; }
 
 suite tofu slow 15 ctl/{provider,src/managed.rs} node/package/build.sh tests/lab/contract.sh tests/src/lab/tofu.rs \
-	tests/tests/{daemons,guests}/tofu.rs crate:{prost,rmpv}
+	'tests/tests/daemons/tofu*' tests/tests/guests/tofu.rs crate:{prost,rmpv}
 tofu() { tests/lab/contract.sh tofu; }
 
 suite packages slow 10 node/package ':!node/package/monitoring' {ctl,ctl/provider,node}/Cargo.toml consensus/model/src/side_files.rs 'tests/lab/package*'

@@ -24,11 +24,16 @@ pub(crate) struct Forward;
 const LIMITS: [&str; 3] = ["ports", "at", "from"];
 
 impl Resource for Forward {
-    const NAME: &str = "waifud_forward";
-    const ABOUT: &str = "Ports of all hosts, or a floating address, that lead to VMs. It needs one of `vm`, `labels` and \
-                         `cluster`. Import it by its `id`.";
+    fn name(&self) -> &str {
+        "forward"
+    }
 
-    fn attributes() -> Vec<Attribute> {
+    fn about(&self) -> &str {
+        "Ports of all hosts, or a floating address, that lead to VMs. It needs one of `vm`, `labels` and \
+         `cluster`. Import it by its `id`."
+    }
+
+    fn attributes(&self) -> Vec<Attribute> {
         let own = [
             Attribute::field("vm", STRING, "The name of the VM that it leads to."),
             Attribute::result(
@@ -38,10 +43,10 @@ impl Resource for Forward {
             ),
             Attribute::result("addresses", LIST, "The addresses at which it is open."),
         ];
-        schema::of_document("forward", own.into(), &[])
+        schema::of_document("forward", own.into(), &["exclusive"])
     }
 
-    fn validate(config: &Object) -> Result<()> {
+    fn validate(&self, config: &Object) -> Result<()> {
         // After a restore, the id would lead to the VM that was replaced.
         if text(config, "vm").parse::<VmId>().is_ok() {
             return Err(Error::usage("vm: write the VM's name, not its id"));
@@ -52,27 +57,27 @@ impl Resource for Forward {
         if config.values().all(is_known) { Self::request(config).map(drop) } else { Ok(()) }
     }
 
-    async fn read(job: &Job, state: &Object) -> Result<Option<Object>> {
+    async fn read(&self, job: &Job, state: &Object) -> Result<Option<Object>> {
         let Some(found) = Self::find(job, text(state, "id")).await? else { return Ok(None) };
         let mut now = Self::state(&found);
         if Self::request(state).is_ok_and(|request| request == found.request()) {
-            now.extend(fields::<Self>(state));
+            now.extend(fields(&Self, state));
         }
         Ok(Some(now))
     }
 
-    async fn import(job: &Job, id: &str) -> Result<Object> {
+    async fn import(&self, job: &Job, id: &str) -> Result<Object> {
         let missing = || {
             Error::usage(format!("there is no forward {id}; write it like 8080/tcp\ntry: waifuctl net forward list"))
         };
         Self::find(job, id).await?.as_ref().map(Self::state).ok_or_else(missing)
     }
 
-    async fn plan(_: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
-        Ok(planned::<Self, _>(prior, config, Self::request))
+    async fn plan(&self, _: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
+        Ok(planned(&Self, prior, config, Self::request))
     }
 
-    async fn apply(job: &Job, prior: Option<&Object>, _: &Object, config: &Object) -> Result<Object> {
+    async fn apply(&self, job: &Job, prior: Option<&Object>, _: &Object, config: &Object) -> Result<Object> {
         let wanted = Self::request(config)?;
         let mut claims = job.claims.lock().await;
         let all = job.value(job.client().forwards(None).await?);
@@ -101,7 +106,7 @@ impl Resource for Forward {
         Ok(state)
     }
 
-    async fn delete(job: &Job, prior: &Object) -> Result<()> {
+    async fn delete(&self, job: &Job, prior: &Object) -> Result<()> {
         let claims = job.claims.lock().await;
         if let Some(found) = Self::find(job, text(prior, "id")).await?.filter(|old| !claims.contains(&old.opening)) {
             job.client().delete_forward(found.id).await?;
@@ -119,12 +124,12 @@ fn take_over(job: &Job, prior: Option<&Object>, object: &str) {
 
 impl Forward {
     fn request(values: &Object) -> Result<ForwardCreate> {
-        managed::forward_document(document::<Self>(values))
+        managed::forward_document(document(&Self, values))
     }
 
     fn state(forward: &forward::Forward) -> Object {
         let addresses: Vec<_> = forward.addresses.iter().map(|open| open.address).collect();
-        let mut state = fields::<Self>(&object(json!(forward.request())));
+        let mut state = fields(&Self, &object(json!(forward.request())));
         state.extend(object(json!({ "id": forward.opening, "addresses": addresses })));
         state
     }
@@ -157,10 +162,15 @@ impl Forward {
 pub(crate) struct RuleResource;
 
 impl Resource for RuleResource {
-    const NAME: &str = "waifud_rule";
-    const ABOUT: &str = "A rule of the firewall. It has either `isolate` alone, or `to` and `ports`. Import it by its `id` or its `text`.";
+    fn name(&self) -> &str {
+        "rule"
+    }
 
-    fn attributes() -> Vec<Attribute> {
+    fn about(&self) -> &str {
+        "A rule of the firewall. It has either `isolate` alone, or `to` and `ports`. Import it by its `id` or its `text`."
+    }
+
+    fn attributes(&self) -> Vec<Attribute> {
         let own = [
             Attribute::result("id", STRING, "Its id, which follows from its parts."),
             Attribute::result("text", STRING, "The rule as `waifuctl net rule list` shows it."),
@@ -168,7 +178,7 @@ impl Resource for RuleResource {
         schema::of_document("rule", own.into(), &[])
     }
 
-    fn validate(config: &Object) -> Result<()> {
+    fn validate(&self, config: &Object) -> Result<()> {
         if !config.values().all(is_known) {
             return Ok(());
         }
@@ -180,17 +190,17 @@ impl Resource for RuleResource {
         Self::rule(config).map(drop)
     }
 
-    async fn read(job: &Job, state: &Object) -> Result<Option<Object>> {
+    async fn read(&self, job: &Job, state: &Object) -> Result<Option<Object>> {
         Ok(Self::find(job, text(state, "id")).await?.map(|_| state.clone()))
     }
 
-    async fn import(job: &Job, id: &str) -> Result<Object> {
+    async fn import(&self, job: &Job, id: &str) -> Result<Object> {
         let missing = || Error::usage(format!("there is no rule {id}\ntry: waifuctl net rule list"));
         Self::find(job, id).await?.as_ref().map(Self::state).ok_or_else(missing)
     }
 
-    async fn plan(job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
-        let planned = planned::<Self, _>(prior, config, Self::rule);
+    async fn plan(&self, job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
+        let planned = planned(&Self, prior, config, Self::rule);
         if Some(&planned) != prior && config.values().all(is_known) {
             let rule = Self::rule(config)?;
             let change = NetRulesChange { add: vec![rule.clone().into()], delete: Vec::new() };
@@ -202,11 +212,11 @@ impl Resource for RuleResource {
         Ok(planned)
     }
 
-    async fn plan_deletion(job: &Job, prior: &Object) -> Result<()> {
+    async fn plan_deletion(&self, job: &Job, prior: &Object) -> Result<()> {
         Self::remove(job, prior, true).await
     }
 
-    async fn apply(job: &Job, prior: Option<&Object>, _: &Object, config: &Object) -> Result<Object> {
+    async fn apply(&self, job: &Job, prior: Option<&Object>, _: &Object, config: &Object) -> Result<Object> {
         let rule = Self::rule(config)?;
         let id = rule.id().to_string();
         let state = object(json!({ "id": id, "text": rule.to_string() }));
@@ -220,7 +230,7 @@ impl Resource for RuleResource {
         claims.insert(id);
         drop(claims);
         if let Some(prior) = prior
-            && let Err(error) = Self::delete(job, prior).await
+            && let Err(error) = self.delete(job, prior).await
         {
             let (old, id) = (text(prior, "text"), text(prior, "id"));
             job.warn(format!("the former rule {old} is still in force\n{error}\ntry: waifuctl net rule delete {id}"));
@@ -228,7 +238,7 @@ impl Resource for RuleResource {
         Ok(state)
     }
 
-    async fn delete(job: &Job, prior: &Object) -> Result<()> {
+    async fn delete(&self, job: &Job, prior: &Object) -> Result<()> {
         Self::remove(job, prior, false).await
     }
 }
@@ -245,11 +255,11 @@ impl RuleResource {
     }
 
     fn rule(values: &Object) -> Result<firewall::Rule> {
-        managed::rule_document(document::<Self>(values))
+        managed::rule_document(document(&Self, values))
     }
 
     fn state(rule: &NetRule) -> Object {
-        let mut state = fields::<Self>(&object(json!(rule.rule)));
+        let mut state = fields(&Self, &object(json!(rule.rule)));
         state.extend(object(json!({ "id": rule.id, "text": rule.text })));
         state
     }
@@ -261,22 +271,23 @@ impl RuleResource {
 }
 
 /// The attributes that a configuration can set, with empty values for those that are not set.
-fn fields<R: Resource>(values: &Object) -> Object {
-    let settable = R::attributes().into_iter().filter(|attribute| attribute.optional);
+fn fields(resource: &impl Resource, values: &Object) -> Object {
+    let settable = resource.attributes().into_iter().filter(|attribute| attribute.optional);
     let value = |of: &Attribute| match values.get(&of.name).filter(|value| !is_empty(value)) {
         Some(value) => value.clone(),
-        None if R::NAME == Forward::NAME && LIMITS.contains(&of.name.as_str()) => Value::Null,
+        None if resource.name() == Forward.name() && LIMITS.contains(&of.name.as_str()) => Value::Null,
         None => of.empty(),
     };
     settable.map(|attribute| (attribute.name.clone(), value(&attribute))).collect()
 }
 
-fn document<R: Resource>(values: &Object) -> Value {
-    fields::<R>(values).into_iter().filter(|(_, value)| !is_empty(value)).collect()
+fn document(resource: &impl Resource, values: &Object) -> Value {
+    fields(resource, values).into_iter().filter(|(_, value)| !is_empty(value)).collect()
 }
 
 /// The prior state if the configuration means the same; otherwise the configuration, with unknown results.
-fn planned<R: Resource, T: PartialEq>(
+fn planned<T: PartialEq>(
+    resource: &impl Resource,
     prior: Option<&Object>,
     config: &Object,
     read: fn(&Object) -> Result<T>,
@@ -286,7 +297,7 @@ fn planned<R: Resource, T: PartialEq>(
         return prior.clone();
     }
     let mut planned: Object = config.keys().map(|name| (name.clone(), unknown())).collect();
-    planned.extend(fields::<R>(config));
+    planned.extend(fields(resource, config));
     planned
 }
 
@@ -298,9 +309,9 @@ mod tests {
     #[test]
     fn other_spelling_of_a_forward_changes_nothing() {
         let mut prior =
-            fields::<Forward>(&object(json!({ "vm": "web", "ports": "8080:80/tcp", "from": ["10.0.0.1/32"] })));
+            fields(&Forward, &object(json!({ "vm": "web", "ports": "8080:80/tcp", "from": ["10.0.0.1/32"] })));
         prior.extend(object(json!({ "id": "8080/tcp", "addresses": [] })));
-        let plan = |values| planned::<Forward, _>(Some(&prior), &config::<Forward>(values), Forward::request);
+        let plan = |values| planned(&Forward, Some(&prior), &config(&Forward, values), Forward::request);
         assert_eq!(plan(json!({ "vm": "web", "ports": "8080:80", "from": ["10.0.0.1"] })), prior);
         let opened = plan(json!({ "vm": "web", "ports": "8080:80" }));
         assert_eq!((&opened["from"], &opened["id"]), (&Value::Null, &unknown()));
@@ -310,9 +321,8 @@ mod tests {
     #[test]
     fn empty_source_does_not_open_a_port() {
         let validate = |from| {
-            RuleResource::validate(&config::<RuleResource>(
-                json!({ "to": { "app": "db" }, "ports": "5432", "from": from }),
-            ))
+            RuleResource
+                .validate(&config(&RuleResource, json!({ "to": { "app": "db" }, "ports": "5432", "from": from })))
         };
         assert!(validate(json!({})).is_err());
         assert!(validate(json!(null)).is_ok() && validate(json!({ "app": "web" })).is_ok());
@@ -322,18 +332,18 @@ mod tests {
     fn empty_limit_does_not_open_a_forward() {
         let limited = json!({ "vm": unknown(), "ports": "80", "at": "192.0.2.50", "from": ["192.0.2.7"] });
         for (name, empty) in [("from", json!([])), ("ports", json!("")), ("at", json!(""))] {
-            let mut config = config::<Forward>(limited.clone());
-            assert!(Forward::validate(&config).is_ok());
+            let mut config = config(&Forward, limited.clone());
+            assert!(Forward.validate(&config).is_ok());
             config[name] = empty;
-            assert!(Forward::validate(&config).unwrap_err().text.starts_with(name));
+            assert!(Forward.validate(&config).unwrap_err().text.starts_with(name));
         }
-        let imported = fields::<Forward>(&object(json!({ "vm": "web", "ports": "80/tcp" })));
-        assert!(Forward::validate(&imported).is_ok());
+        let imported = fields(&Forward, &object(json!({ "vm": "web", "ports": "80/tcp" })));
+        assert!(Forward.validate(&imported).is_ok());
     }
 
     #[test]
     fn forward_refuses_the_id_of_a_vm() {
         let values = json!({ "vm": "ec270707-0707-4707-8707-070707070707", "ports": "80" });
-        assert!(Forward::validate(&config::<Forward>(values)).is_err());
+        assert!(Forward.validate(&config(&Forward, values)).is_err());
     }
 }

@@ -8,6 +8,9 @@ use crate::{
 use expect_test::expect_file;
 use std::fmt::Write as _;
 
+/// The others follow by name.
+const FIRST: [&str; 5] = ["waifud_vm", "waifud_template", "waifud_rule", "waifud_forward", "waifud_vms"];
+
 fn section(page: &mut String, title: &str, schema: Schema) {
     let mut block = schema.block.unwrap();
     writeln!(page, "\n## {title}\n\n{}\n\n| attribute | type | meaning |\n|---|---|---|", block.description).unwrap();
@@ -35,7 +38,11 @@ fn schemas_are_in_the_manual() {
     let schemas = schemas();
     section(&mut page, "provider \"waifud\"", schemas.provider.unwrap());
     for (kind, all) in [("resource", schemas.resources), ("data", schemas.data_sources)] {
-        all.into_iter().rev().for_each(|(name, schema)| section(&mut page, &format!("{kind} \"{name}\""), schema));
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(|(name, _)| FIRST.iter().position(|first| first == name).unwrap_or(FIRST.len()));
+        for (name, schema) in all {
+            section(&mut page, &format!("{kind} \"{name}\""), schema);
+        }
     }
     expect_file!["../../../node/docs/opentofu-reference.md"].assert_eq(&page);
 }

@@ -10,30 +10,32 @@ use waifud_api::exit::Exit;
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 pub(crate) trait Resource {
-    const NAME: &str;
-    const ABOUT: &str;
+    /// Its type in a configuration, without `waifud_`.
+    fn name(&self) -> &str;
 
-    fn attributes() -> Vec<Attribute>;
+    fn about(&self) -> &str;
+
+    fn attributes(&self) -> Vec<Attribute>;
 
     /// Checks a configuration without the cluster. Parts of it may be unknown.
-    fn validate(config: &Object) -> Result<()>;
+    fn validate(&self, config: &Object) -> Result<()>;
 
     /// The present state; none if the object is gone.
-    async fn read(job: &Job, state: &Object) -> Result<Option<Object>>;
+    async fn read(&self, job: &Job, state: &Object) -> Result<Option<Object>>;
 
-    async fn import(job: &Job, id: &str) -> Result<Object>;
+    async fn import(&self, job: &Job, id: &str) -> Result<Object>;
 
     /// The state after the apply. Each attribute that the configuration sets must have that value, or the prior one.
-    async fn plan(job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object>;
+    async fn plan(&self, job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object>;
 
-    async fn plan_deletion(_job: &Job, _prior: &Object) -> Result<()> {
+    async fn plan_deletion(&self, _job: &Job, _prior: &Object) -> Result<()> {
         Ok(())
     }
 
     /// Creates or changes the object. Returns values for the attributes that the plan has left unknown.
-    async fn apply(job: &Job, prior: Option<&Object>, planned: &Object, config: &Object) -> Result<Object>;
+    async fn apply(&self, job: &Job, prior: Option<&Object>, planned: &Object, config: &Object) -> Result<Object>;
 
-    async fn delete(job: &Job, prior: &Object) -> Result<()>;
+    async fn delete(&self, job: &Job, prior: &Object) -> Result<()>;
 }
 
 /// One call of OpenTofu.
@@ -45,7 +47,7 @@ pub(crate) struct Job {
     pub(crate) claims: Claims,
 }
 
-/// The ids of the rules and forwards that resources have applied in this run. Their ids follow from their content, so one can pass
+/// The ids of the rules, forwards and objects that resources have applied in this run. These follow from their content, so one can pass
 /// from a resource to another, as when a list with `count` shifts. Its former resource must not delete it then. Holding the lock
 /// keeps their changes apart.
 pub(crate) type Claims = Rc<Mutex<BTreeSet<String>>>;

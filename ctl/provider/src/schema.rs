@@ -55,31 +55,43 @@ pub(crate) fn of_document(kind: &str, own: Vec<Attribute>, without: &[&str]) -> 
     let fields = DOCUMENTS["$defs"][kind]["properties"].as_object().into_iter().flatten();
     let fields = fields.filter(|(name, _)| !without.contains(&name.as_str()));
     let attribute = |(name, schema): (&String, &Value)| {
-        let types = schema["type"].as_array().and_then(|types| types.first()).unwrap_or(&schema["type"]);
-        let kind = match types.as_str() {
-            Some("integer") => NUMBER,
-            Some("boolean") => BOOL,
-            Some("array") => LIST,
-            Some("object") => MAP,
-            _ => STRING,
-        };
-        // In a configuration, null is the same as no value.
-        let description = description(schema).unwrap_or_default().replace('\n', " ").replace("`null`", "`\"\"`");
-        let description = description + &choices(schema).unwrap_or_default();
+        let kind = self::kind(schema).unwrap_or(STRING);
+        let description = description(&DOCUMENTS, schema);
         let required = name == "name";
         Attribute { required, optional: !required, computed: !required, ..Attribute::field(name, kind, &description) }
     };
     [fields.map(attribute).collect(), own].concat()
 }
 
+/// The type of a field's attribute; none if it is nested more deeply than a list or a map of texts.
+pub(crate) fn kind(schema: &Value) -> Option<&'static str> {
+    let types = schema["type"].as_array().and_then(|types| types.first()).unwrap_or(&schema["type"]);
+    // A size is the only value of a map that has a definition of its own.
+    let is_text = |part: &Value| part["type"] == "string" || part["$ref"] == "#/$defs/Size";
+    match types.as_str() {
+        Some("integer") => Some(NUMBER),
+        Some("boolean") => Some(BOOL),
+        Some("array") => is_text(&schema["items"]).then_some(LIST),
+        Some("object") => is_text(&schema["additionalProperties"]).then_some(MAP),
+        _ => Some(STRING),
+    }
+}
+
+/// The description of a field in one line. `root` has the definitions that it refers to.
+pub(crate) fn description(root: &Value, schema: &Value) -> String {
+    // In a configuration, null is the same as no value.
+    let text = own_description(schema).unwrap_or_default().replace('\n', " ").replace("`null`", "`\"\"`");
+    text + &choices(root, schema).unwrap_or_default()
+}
+
 /// The values of a field that refers to an enumeration, as a sentence.
-fn choices(schema: &Value) -> Option<String> {
+fn choices(root: &Value, schema: &Value) -> Option<String> {
     let place = schema["oneOf"].as_array()?.iter().find_map(|one| one["$ref"].as_str())?;
-    let words = DOCUMENTS.pointer(place.strip_prefix('#')?)?["enum"].as_array()?.iter().filter_map(Value::as_str);
+    let words = root.pointer(place.strip_prefix('#')?)?["enum"].as_array()?.iter().filter_map(Value::as_str);
     Some(format!(" One of `{}`.", Vec::from_iter(words).join("`, `")))
 }
 
 /// A field that refers to another type has its description beside that reference.
-fn description(schema: &Value) -> Option<&str> {
-    schema["description"].as_str().or_else(|| schema["oneOf"].as_array()?.iter().find_map(description))
+fn own_description(schema: &Value) -> Option<&str> {
+    schema["description"].as_str().or_else(|| schema["oneOf"].as_array()?.iter().find_map(own_description))
 }

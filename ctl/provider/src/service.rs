@@ -3,7 +3,7 @@
 //! A call that fails returns the prior state, so that OpenTofu forgets nothing.
 
 use crate::{
-    data,
+    configured, data,
     network::{Forward, RuleResource},
     protocol::{
         Applied, Attribute, Capabilities, Change, Checked, Diagnostic, DynamicValue, Import, Imported,
@@ -11,6 +11,7 @@ use crate::{
     },
     resource::{Claims, Job, Resource, Result},
     schema::{BOOL, STRING},
+    setting::SETTINGS,
     template::Template,
     value::{Object, decode, encode, is_known, object},
     vm::Vm,
@@ -21,6 +22,8 @@ use std::cell::{OnceCell, RefCell};
 use tokio_util::sync::CancellationToken;
 use waifuctl::managed::{Cluster, Error};
 use waifud_api::exit::Exit;
+
+const PREFIX: &str = "waifud_";
 
 /// The encoded response; none if the provider does not have the method.
 type Answer = std::result::Result<Option<Vec<u8>>, DecodeError>;
@@ -53,49 +56,53 @@ impl Service {
                 Read { state: Some(encode(state)), diagnostics, private: Vec::new() }.encode_to_vec()
             }
             _ => {
-                return match Named::decode(request)?.type_name.as_str() {
-                    Vm::NAME => self.about::<Vm>(method, request).await,
-                    Template::NAME => self.about::<Template>(method, request).await,
-                    Forward::NAME => self.about::<Forward>(method, request).await,
-                    RuleResource::NAME => self.about::<RuleResource>(method, request).await,
-                    _ => Ok(None),
+                return match Named::decode(request)?.type_name.trim_start_matches(PREFIX) {
+                    name if name == Vm.name() => self.about(&Vm, method, request).await,
+                    name if name == Template.name() => self.about(&Template, method, request).await,
+                    name if name == Forward.name() => self.about(&Forward, method, request).await,
+                    name if name == RuleResource.name() => self.about(&RuleResource, method, request).await,
+                    name => match SETTINGS.iter().find(|setting| setting.name() == name) {
+                        Some(setting) => self.about(setting, method, request).await,
+                        None => Ok(None),
+                    },
                 };
             }
         }))
     }
 
-    async fn about<R: Resource>(&self, method: &str, request: &[u8]) -> Answer {
+    async fn about(&self, resource: &impl Resource, method: &str, request: &[u8]) -> Answer {
         Ok(Some(match method {
             "ValidateResourceConfig" => checked(
-                decode(WithValue::decode(request)?.value).and_then(|config| R::validate(&config.unwrap_or_default())),
+                decode(WithValue::decode(request)?.value)
+                    .and_then(|config| resource.validate(&config.unwrap_or_default())),
             ),
             "UpgradeResourceState" => {
                 let stored = Upgrade::decode(request)?.state.unwrap_or_default().json;
-                let state = serde_json::from_slice(&stored).map(|state| complete::<R>(object(state)));
+                let state = serde_json::from_slice(&stored).map(|state| complete(resource, object(state)));
                 let diagnostics = state.as_ref().err().map(|error| Diagnostic::error(&error.to_string()));
                 let diagnostics = Vec::from_iter(diagnostics);
                 Read { state: Some(encode(state.ok())), diagnostics, private: Vec::new() }.encode_to_vec()
             }
             "ReadResource" => {
                 let Refresh { prior, mut private } = Refresh::decode(request)?;
-                let read = async |job: &Job| self.read::<R>(job, prior.clone(), &mut private).await;
+                let read = async |job: &Job| self.read(resource, job, prior.clone(), &mut private).await;
                 let (state, diagnostics) = self.job(read).await;
                 Read { state: state.or(prior), diagnostics, private }.encode_to_vec()
             }
             "ImportResourceState" => {
                 let id = Import::decode(request)?.id;
-                let (state, diagnostics) = self.job(async |job| R::import(job, &id).await).await;
-                let state = state.map(|state| encode(Some(complete::<R>(state))));
-                let resource =
-                    state.map(|state| ImportedResource { type_name: R::NAME.to_owned(), state: Some(state) });
-                Imported { resources: Vec::from_iter(resource), diagnostics }.encode_to_vec()
+                let (state, diagnostics) = self.job(async |job| resource.import(job, &id).await).await;
+                let state = state.map(|state| encode(Some(with_record(resource, state, &Object::new()))));
+                let imported =
+                    state.map(|state| ImportedResource { type_name: type_name(resource), state: Some(state) });
+                Imported { resources: Vec::from_iter(imported), diagnostics }.encode_to_vec()
             }
             "PlanResourceChange" => {
                 let change = Change::decode(request)?;
                 let mut private = change.private.clone();
                 let plan = async |job: &Job| {
                     self.check_cluster(job, &mut private).await?;
-                    plan::<R>(job, change).await
+                    plan(resource, job, change).await
                 };
                 let (state, diagnostics) = self.job(plan).await;
                 Planned { state, diagnostics, private }.encode_to_vec()
@@ -105,7 +112,7 @@ impl Service {
                 let (prior, mut private) = (change.prior.clone(), change.private.clone());
                 let apply = async |job: &Job| {
                     self.check_cluster(job, &mut private).await?;
-                    apply::<R>(job, change).await
+                    apply(resource, job, change).await
                 };
                 let (state, diagnostics) = self.job(apply).await;
                 Applied { state: state.or(prior), diagnostics, private }.encode_to_vec()
@@ -166,32 +173,35 @@ impl Service {
         })
     }
 
-    async fn read<R: Resource>(
+    async fn read(
         &self,
+        resource: &impl Resource,
         job: &Job,
         prior: Option<DynamicValue>,
         cluster: &mut Vec<u8>,
     ) -> Result<DynamicValue> {
         self.check_cluster(job, cluster).await?;
-        let state = self.unless_down(R::read(job, &decode(prior)?.unwrap_or_default())).await?;
-        Ok(encode(state.map(complete::<R>)))
+        let prior = decode(prior)?.unwrap_or_default();
+        let state = self.unless_down(resource.read(job, &prior)).await?;
+        Ok(encode(state.map(|state| with_record(resource, state, &prior))))
     }
 }
 
-async fn plan<R: Resource>(job: &Job, change: Change) -> Result<DynamicValue> {
+async fn plan(resource: &impl Resource, job: &Job, change: Change) -> Result<DynamicValue> {
     let prior = decode(change.prior)?;
     Ok(encode(match decode(change.config)? {
-        Some(config) => Some(R::plan(job, prior.as_ref(), &config).await?),
-        None => R::plan_deletion(job, &prior.unwrap_or_default()).await.map(|()| None)?,
+        Some(config) => Some(resource.plan(job, prior.as_ref(), &config).await?),
+        None => resource.plan_deletion(job, &prior.unwrap_or_default()).await.map(|()| None)?,
     }))
 }
 
-async fn apply<R: Resource>(job: &Job, change: Change) -> Result<DynamicValue> {
+async fn apply(resource: &impl Resource, job: &Job, change: Change) -> Result<DynamicValue> {
     let prior = decode(change.prior)?;
     let Some(mut planned) = decode(change.planned)? else {
-        return R::delete(job, &prior.unwrap_or_default()).await.map(|()| encode(None));
+        return resource.delete(job, &prior.unwrap_or_default()).await.map(|()| encode(None));
     };
-    let mut results = R::apply(job, prior.as_ref(), &planned, &decode(change.config)?.unwrap_or_default()).await?;
+    let mut results =
+        resource.apply(job, prior.as_ref(), &planned, &decode(change.config)?.unwrap_or_default()).await?;
     // OpenTofu takes any other difference from the plan as a fault. The next refresh shows it as drift.
     for (name, value) in planned.iter_mut().filter(|(_, value)| !is_known(value)) {
         *value = results.remove(name).unwrap_or_default();
@@ -200,11 +210,22 @@ async fn apply<R: Resource>(job: &Job, change: Change) -> Result<DynamicValue> {
 }
 
 /// A state with exactly the attributes of the schema, also if another version of the provider has written it.
-fn complete<R: Resource>(mut state: Object) -> Object {
-    R::attributes()
+fn complete(resource: &impl Resource, mut state: Object) -> Object {
+    resource
+        .attributes()
         .into_iter()
         .map(|Attribute { name, .. }| (name.clone(), state.remove(&name).unwrap_or_default()))
         .collect()
+}
+
+/// A complete state with the prior record of the configured attributes, which only a plan changes.
+fn with_record(resource: &impl Resource, mut state: Object, prior: &Object) -> Object {
+    state.insert(configured::NAME.to_owned(), prior.get(configured::NAME).cloned().unwrap_or_default());
+    complete(resource, state)
+}
+
+fn type_name(resource: &impl Resource) -> String {
+    format!("{PREFIX}{}", resource.name())
 }
 
 fn checked(result: Result<()>) -> Vec<u8> {
@@ -212,8 +233,8 @@ fn checked(result: Result<()>) -> Vec<u8> {
 }
 
 pub(crate) fn schemas() -> Schemas {
-    fn of<R: Resource>() -> (String, Schema) {
-        (R::NAME.to_owned(), Schema::new(R::ABOUT, R::attributes()))
+    fn of(resource: &impl Resource) -> (String, Schema) {
+        (type_name(resource), Schema::new(resource.about(), resource.attributes()))
     }
     let option = |name, description| Attribute::option(name, STRING, description);
     let options = vec![
@@ -235,7 +256,7 @@ pub(crate) fn schemas() -> Schemas {
                  default context, or at the local socket.";
     Schemas {
         provider: Some(Schema::new(about, options)),
-        resources: [of::<Vm>(), of::<Template>(), of::<Forward>(), of::<RuleResource>()].into(),
+        resources: SETTINGS.iter().map(of).chain([of(&Vm), of(&Template), of(&Forward), of(&RuleResource)]).collect(),
         data_sources: data::schemas().into(),
         capabilities: Some(Capabilities { plan_destroy: true }),
     }

@@ -1,5 +1,7 @@
 //! The real OpenTofu manages stopped VMs, templates, forwards and rules through our provider.
 
+mod settings;
+
 use super::{
     backups::{add_target, older_state::prepare},
     lines::{ctl, shows},

@@ -8,6 +8,7 @@ pub(crate) mod tests;
 mod values;
 
 use crate::{
+    configured,
     protocol::Attribute,
     resource::{Job, Resource, Result, exists},
     value::{Object, is_known, text},
@@ -33,35 +34,48 @@ const TO_REPLACE: &str = "To replace or destroy the VM with all its disks, first
 pub(crate) struct Vm;
 
 impl Resource for Vm {
-    const NAME: &str = "waifud_vm";
-    const ABOUT: &str = "A virtual machine. An attribute that is left out has its default in a new VM, and keeps its value in an \
-                         existing one. Import it by its name.";
+    fn name(&self) -> &str {
+        "vm"
+    }
 
-    fn attributes() -> Vec<Attribute> {
+    fn about(&self) -> &str {
+        "A virtual machine. An attribute that is removed [returns to its default](opentofu.md#removing-an-attribute), \
+         with some exceptions. Import it by its name."
+    }
+
+    fn attributes(&self) -> Vec<Attribute> {
         values::attributes()
     }
 
-    fn validate(config: &Object) -> Result<()> {
+    fn validate(&self, config: &Object) -> Result<()> {
         values::validate(config)
     }
 
-    async fn read(job: &Job, state: &Object) -> Result<Option<Object>> {
+    async fn read(&self, job: &Job, state: &Object) -> Result<Option<Object>> {
         Ok(find(job, state).await?.map(|vm| values::state(&vm, state)))
     }
 
-    async fn import(job: &Job, id: &str) -> Result<Object> {
+    async fn import(&self, job: &Job, id: &str) -> Result<Object> {
         let vm = job.value(job.client().vm(&id.parse().map_err(Error::usage)?).await?);
         Ok(values::state(&vm, &Object::new()))
     }
 
-    async fn plan(job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
-        match prior {
-            None => plan_creation(job, config).await.map(|()| values::planned_creation(config)),
-            Some(prior) => Ok(values::planned_change(prior, config, changed_fields(job, prior, config).await?)),
+    async fn plan(&self, job: &Job, prior: Option<&Object>, config: &Object) -> Result<Object> {
+        let Some(prior) = prior else {
+            plan_creation(job, config).await?;
+            return Ok(configured::record(values::planned_creation(config), None, config, |_| false));
+        };
+        let names = configured::changed(prior, config);
+        let mut defaults = Object::new();
+        if !names.is_empty() {
+            defaults = managed::vm_defaults(&find(job, prior).await?.ok_or_else(|| gone(prior))?);
         }
+        let wanted = values::with_defaults(config, &names, &defaults);
+        let planned = values::planned_change(prior, &wanted, changed_fields(job, prior, &wanted).await?);
+        Ok(configured::record(planned, Some(prior), config, |name| defaults.contains_key(name)))
     }
 
-    async fn plan_deletion(job: &Job, prior: &Object) -> Result<()> {
+    async fn plan_deletion(&self, job: &Job, prior: &Object) -> Result<()> {
         let Some(vm) = find(job, prior).await? else { return Ok(()) };
         if vm.protected {
             return Err(Error::usage(format!(
@@ -79,7 +93,7 @@ impl Resource for Vm {
         Ok(())
     }
 
-    async fn apply(job: &Job, prior: Option<&Object>, planned: &Object, config: &Object) -> Result<Object> {
+    async fn apply(&self, job: &Job, prior: Option<&Object>, planned: &Object, config: &Object) -> Result<Object> {
         let vm = match prior {
             None => create(job, config).await?,
             Some(prior) => change(job, prior, planned, config).await?,
@@ -90,7 +104,7 @@ impl Resource for Vm {
         Ok(values::state(&vm, &Object::new()))
     }
 
-    async fn delete(job: &Job, prior: &Object) -> Result<()> {
+    async fn delete(&self, job: &Job, prior: &Object) -> Result<()> {
         let Some(vm) = find(job, prior).await? else { return Ok(()) };
         let forwards = job.client().forwards(Some(&vm.name)).await?.value;
         let vm = job.value(job.client().delete_vm(&vm.name).await?);
@@ -294,7 +308,8 @@ async fn create(job: &Job, config: &Object) -> Result<Found> {
 
 async fn change(job: &Job, prior: &Object, planned: &Object, config: &Object) -> Result<Found> {
     let mut vm = find(job, prior).await?.ok_or_else(|| gone(prior))?;
-    let config = values::without_drift(&vm, prior, planned, config);
+    let config = values::with_defaults(config, &configured::removed(prior, planned), &managed::vm_defaults(&vm));
+    let config = values::without_drift(&vm, prior, planned, &config);
     let mut document = values::document(&config)?;
     if let Some((disk, _)) = lost_disks(&document, &vm).find(|(disk, _)| prior["disks"].get(disk).is_none()) {
         let name = &vm.name;

@@ -16,8 +16,8 @@ use waifud_model::{cloud_init::instance_id, ids::VmId, settings::SETTINGS, size:
 const SCRIPT: &str = "#!/bin/sh\necho secret\n";
 
 /// A configuration as OpenTofu sends it, with null for all other attributes.
-pub(crate) fn config<R: Resource>(values: Value) -> Object {
-    let mut config: Object = R::attributes().into_iter().map(|attribute| (attribute.name, Value::Null)).collect();
+pub(crate) fn config(resource: &impl Resource, values: Value) -> Object {
+    let mut config: Object = resource.attributes().into_iter().map(|attribute| (attribute.name, Value::Null)).collect();
     config.extend(object(values));
     config
 }
@@ -44,8 +44,7 @@ fn imported() -> Object {
 /// The attributes that a plan changes.
 fn plan(values: Value, changed: &[&str]) -> Value {
     let prior = imported();
-    let planned =
-        planned_change(&prior, &config::<Vm>(values), changed.iter().map(|name| (*name).to_owned()).collect());
+    let planned = planned_change(&prior, &config(&Vm, values), changed.iter().map(|name| (*name).to_owned()).collect());
     planned.into_iter().filter(|(name, value)| prior[name] != *value).collect()
 }
 
@@ -102,7 +101,7 @@ fn second_plan_agrees_with_the_first() {
     let first = plan(json!({ "user_data": unknown(), "wait_for": "ip" }), &[]);
     assert_eq!(first, json!({ "user_data": unknown() }));
 
-    let (prior, wanted, mut vm) = (imported(), config::<Vm>(json!({ "disk": "2G", "memory": "1024M" })), web());
+    let (prior, wanted, mut vm) = (imported(), config(&Vm, json!({ "disk": "2G", "memory": "1024M" })), web());
     assert!(overtaken(&vm, &prior, &wanted).is_empty());
     vm.disk = ByteSize::gib(2);
     assert_eq!(Vec::from_iter(overtaken(&vm, &prior, &wanted)), ["disk"]);
@@ -134,13 +133,13 @@ fn longer_life_is_a_change_with_a_new_time() {
 fn unknown_values_stay_in_the_plan() {
     let values = json!({ "labels": { "a": "b", "c": unknown() } });
     assert_eq!(plan(values.clone(), &[]), values);
-    assert!(validate(&config::<Vm>(json!({ "name": unknown(), "memory": unknown() }))).is_ok());
+    assert!(validate(&config(&Vm, json!({ "name": unknown(), "memory": unknown() }))).is_ok());
 }
 
 #[test]
 fn only_the_option_allows_a_new_root_disk() {
     let needs = |template, option| {
-        needs_reinit(&web(), &config::<Vm>(json!({ "template": template, "on_template_change": option })))
+        needs_reinit(&web(), &config(&Vm, json!({ "template": template, "on_template_change": option })))
     };
     assert!(needs(json!("other"), json!("reinit")) && needs(unknown(), json!("reinit")));
     assert!(!needs(json!("other"), json!(null)) && !needs(json!("debian-13"), json!("reinit")));
@@ -150,7 +149,7 @@ fn only_the_option_allows_a_new_root_disk() {
 #[test]
 fn invalid_values_are_named() {
     for (name, value) in [("memory", "512"), ("wait_for", "gone"), ("restart", "sometimes"), ("name", "a b")] {
-        let error = validate(&config::<Vm>(json!({ name: value }))).unwrap_err();
+        let error = validate(&config(&Vm, json!({ name: value }))).unwrap_err();
         assert!(error.text.starts_with(name), "{error}");
     }
 }

@@ -1,9 +1,10 @@
 //! Translates between the attributes of `waifud_vm`, documents and VMs, and makes the planned state. Pure.
 //!
-//! An attribute that the configuration leaves out keeps its value, as a field does in `apply`. A value keeps its spelling for as long
-//! as the VM matches it, so that `1024M` and `1G` are no change.
+//! An attribute that the configuration has never had keeps its value, as a field does in `apply`. A value keeps its spelling for as
+//! long as the VM matches it, so that `1024M` and `1G` are no change.
 
 use crate::{
+    configured::{self, Names},
     protocol::Attribute,
     resource::Result,
     schema::{self, BOOL, LIST, MAP, STRING},
@@ -77,6 +78,7 @@ pub(super) fn attributes() -> Vec<Attribute> {
             "The addresses that the guest used on its cards on bridges at the last refresh.",
         ),
         Attribute::result("expires_at", STRING, "When it is deleted; `\"\"` if it does not expire."),
+        configured::attribute(),
     ];
     [FIELDS.clone(), own.into()].concat()
 }
@@ -178,6 +180,17 @@ fn observed(vm: &Vm) -> Object {
         }
     }
     state
+}
+
+/// The configuration with the defaults for those of `names` that it lacks.
+pub(super) fn with_defaults(config: &Object, names: &Names<'_>, defaults: &Object) -> Object {
+    let mut config = config.clone();
+    for field in FIELDS.iter().filter(|field| names.contains(field.name.as_str())) {
+        if let Some(default) = defaults.get(&field.name).filter(|_| config[&field.name].is_null()) {
+            config[&field.name] = if default.is_null() { field.empty() } else { default.clone() };
+        }
+    }
+    config
 }
 
 /// Whether a configuration may differ from the state, so that the plan must ask the cluster.
