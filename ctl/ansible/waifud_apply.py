@@ -76,7 +76,7 @@ def main():
     for step in steps:
         for note in step.get("notes", []):
             module.warn(f"{step['kind']} {step['name']}: {note}")
-    changes = [step for step in steps if step["action"] != "unchanged" and "error" not in step and "why" not in step]
+    changes = [step for step in steps if step["action"] not in ("unchanged", "left_out") and "error" not in step and "why" not in step]
     result = {"changed": bool(changes), "steps": steps, "diff": [diff(step) for step in changes]}
     # By default, Ansible adds the arguments to the result, which it prints and logs with -vvv.
     result["invocation"] = {"module_args": {"prune": module.params["prune"]}}

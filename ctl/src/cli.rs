@@ -87,9 +87,9 @@ pub(crate) enum Command {
     Release(release::Args),
     /// Show what running guests use: CPU, memory, disks, network
     Top(top::Args),
-    /// Create and update VMs, templates, node labels, forwards and rules from files
+    /// Make VMs and all settings match files
     Apply(apply::Args),
-    /// Print VMs, templates, node labels, forwards and rules as files for apply
+    /// Print VMs and settings as files for apply
     Export(export::Args),
     /// Print the VMs as an inventory for Ansible
     Inventory(inventory::Args),
@@ -392,7 +392,7 @@ mod tests {
             "apply -f web.yaml --schema",
             "export",
             "export web-1 --all",
-            "export peer/p1",
+            "export token/p1",
             "console",
             "console web-1 --force --read-only",
             "console web-1 --escape x",

@@ -131,6 +131,10 @@ impl Context {
         self.warned.lock().iter().cloned().collect()
     }
 
+    pub(crate) fn batching(self) -> Self {
+        Self { client: self.client.batching(), ..self }
+    }
+
     pub(crate) fn unchecked(self, unchecked: bool) -> Self {
         Self { client: self.client.unchecked(unchecked), ..self }
     }

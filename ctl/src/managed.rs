@@ -4,7 +4,10 @@
 //! Nothing here prints or asks. Reads are linearizable, because a node without a quorum may lack a VM that exists. The steps give up
 //! at SIGINT, so a program that must learn their results blocks that signal.
 
-pub use crate::image::{Image, Source};
+pub use crate::{
+    apply::defaults::of_vm as vm_defaults,
+    image::{Image, Source},
+};
 
 use crate::{
     apply::{

@@ -405,7 +405,8 @@ fn new_fields_of_commands_have_a_feature_level() {
 
 #[test]
 fn folders_of_the_web_crate_import_only_those_below_them() {
-    let floors = ["caller", "forwarder", "problem", "app", "auth", "request", "view", "console", "ops", "routes"];
+    let floors =
+        ["caller", "forwarder", "problem", "app", "auth", "request", "view", "console", "ops", "objects", "routes"];
     let mut findings = Vec::new();
     for (path, text) in files(&[".rs"]) {
         let Some(folder) = path.strip_prefix("web/src/").and_then(|rest| rest.split(['/', '.']).next()) else {

@@ -16,6 +16,7 @@ mod auth;
 pub mod caller;
 mod console;
 pub mod forwarder;
+mod objects;
 mod ops;
 mod problem;
 mod request;

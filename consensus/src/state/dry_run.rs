@@ -8,21 +8,23 @@ use super::{
     view::View,
 };
 use waifud_model::{
-    backup::{RestoreVm, UndoRestore},
+    backup::{BackupCommand, RestoreVm, UndoRestore},
     change::VmChange,
-    command::{Actor, CreateVm, SetCloudInit},
+    command::{Actor, Command, CreateVm, SetCloudInit},
     digest::Blake3,
     event::Change,
     firewall::{Rule, RuleCommand},
     forward::Forward,
+    host::HostCommand,
     ids::{Generation, NodeId, VmId},
     limits::TokenLimits,
+    mesh::MeshKey,
     migration::Migration,
     name::TemplateName,
     reject::Reject,
     replica::Replica,
     sso::{Sso, SsoCommand},
-    storage::DiskSet,
+    storage::{DiskSet, StorageCommand},
     time::Timestamp,
     token::ApiToken,
     vm::{ImageRef, Vm, VmSpec},
@@ -71,9 +73,51 @@ impl View<'_> {
         answer(caller.and_then(|caller| rules::firewall::may_change(*self, &caller, command)))
     }
 
-    /// The settings of single sign-on after an administrator's command.
-    pub fn try_sso(&self, command: &SsoCommand) -> Result<Result<Sso, Reject>, ReadError> {
-        Ok(rules::sso::changed(&self.sso()?, command))
+    /// The settings of single sign-on after an administrator's commands.
+    pub fn try_sso(&self, commands: &[SsoCommand]) -> Result<Result<Sso, Reject>, ReadError> {
+        Ok(commands.iter().try_fold(self.sso()?, |sso, command| rules::sso::changed(&sso, command)))
+    }
+
+    /// Whether the caller could change a setting. The commands that are not listed here have no rule but their role.
+    pub fn try_setting(&self, caller: &Actor, command: &Command) -> Result<Result<(), Reject>, ReadError> {
+        let view = *self;
+        answer(match command {
+            Command::Host(HostCommand::AddDevice(node, name, source)) => {
+                rules::hosts::may_add(view, *node, name, source).map(drop)
+            }
+            Command::Host(HostCommand::RemoveDevice(node, name)) => {
+                rules::hosts::may_remove(view, *node, name).map(drop)
+            }
+            Command::Host(HostCommand::Configure(node, change)) => {
+                rules::hosts::may_configure(view, *node, change).map(drop)
+            }
+            Command::SetNodeLabels { node, labels } => rules::nodes::may_set_labels(view, *node, labels).map(drop),
+            Command::SetCordon { node, cordoned } => rules::nodes::may_set_cordon(view, *node, *cordoned).map(drop),
+            Command::AddNetPeer { name, key } => rules::net_peers::may_add(view, name, *key).map(drop),
+            Command::Storage(StorageCommand::SetSchedule(new)) => {
+                rules::storage::may_schedule(view, &new.target).map(drop)
+            }
+            Command::Rule(RuleCommand::OpenStorage(all)) => Permissions::of(view, caller, self.log_time()?)
+                .and_then(|caller| rules::firewall::may_open(view, &caller, all)),
+            Command::Backup(command) => return self.try_backup_settings(command),
+            _ => Ok(()),
+        })
+    }
+
+    /// The same for the targets and schedules of backups.
+    pub fn try_backup_settings(&self, command: &BackupCommand) -> Result<Result<(), Reject>, ReadError> {
+        answer(match command {
+            BackupCommand::SetTarget { name, repository, .. } => {
+                rules::backups::may_set_target(*self, name, repository).map(drop)
+            }
+            BackupCommand::SetSchedule(schedule) => rules::backups::may_write(*self, &schedule.target),
+            _ => Ok(()),
+        })
+    }
+
+    /// Whether a peer could have this key.
+    pub fn try_peer_key(&self, key: MeshKey) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::net_peers::key_is_free(*self, key))
     }
 
     /// Whether the caller's token allows the expiry and the protection of `after`. It need not be recorded.

@@ -1,4 +1,4 @@
-//! Executes a plan step by step. A failed step does not stop the others, and is reported immediately.
+//! Sends the requests of single steps.
 //!
 //! An interrupted run can be repeated. It makes a new plan, and sends unanswered requests again with the same idempotency key,
 //! which is derived from the request. Changes made since the planning are not overwritten, because every request names the
@@ -6,33 +6,27 @@
 
 use super::{
     compare::{Difference, Field, after_replica, compare},
-    plan::{Action, Object, Plan, Step},
-    read::{WantedTemplate, WantedVm},
-    rules,
+    plan::Action,
+    read::WantedVm,
+    templates,
 };
 use crate::{
     context::Context,
-    edit,
-    exit::{self, Failure},
-    output::{Cell, Column, Row, Style, Tone},
-    views::{address, placement::reasons},
+    exit::Failure,
+    views::placement::reasons,
     wait::{self, Goal},
 };
 use serde::Serialize;
 use waifud_api::{
     client::IdempotencyKey,
     cloud_init::{CloudInit, CloudInitQuery},
-    exit::Exit,
     forward::{ForwardCreate, ForwardCreateQuery},
-    node::NodeUpdate,
-    problem::ProblemCode,
     vm::{StatedDefaults, Vm, VmCreate},
     vm_change::VmUpdate,
 };
 use waifud_model::{
     digest::Blake3,
     hardware::{CardModel, DiskBus, Firmware, GuestOs, TimeZone},
-    name::NodeName,
     vm::Desired,
 };
 
@@ -40,132 +34,14 @@ use waifud_model::{
 /// document and has been deleted since; the cluster stores answers for a day.
 const LIVES: u32 = 16;
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Outcome {
-    #[serde(flatten)]
-    object: Object,
-    action: &'static str,
-    outcome: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    fields: Vec<Field>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
-}
-
-impl Row for Outcome {
-    const COLUMNS: &'static [Column] = &[
-        Column::text("KIND"),
-        Column::text("NAME"),
-        Column::text("ACTION"),
-        Column::text("OUTCOME"),
-        Column::wide("ERROR"),
-    ];
-
-    fn cells(&self, _: &Style) -> Vec<Cell> {
-        let tone = if self.error.is_some() { Tone::Bad } else { Tone::Plain };
-        vec![
-            self.object.kind.into(),
-            self.object.name.clone().into(),
-            self.action.into(),
-            Cell { text: self.outcome.to_owned(), tone },
-            Cell::or_dash(self.error.as_ref()),
-        ]
-    }
-
-    fn name(&self) -> String {
-        format!("{}/{}", self.object.kind, self.object.name)
-    }
-}
-
-/// A step whose request was sent, and the state to wait for.
-struct StartedStep {
-    object: Object,
-    action: &'static str,
-    fields: Vec<Field>,
-    notes: Vec<String>,
-    end: Result<Option<(Vm, Goal)>, StepError>,
-}
-
-/// An error that has already been reported.
-#[derive(Clone)]
-struct StepError {
-    exit: Exit,
-    outcome: &'static str,
-    why: String,
-}
-
-/// Executes the plan, then waits for the results unless `--no-wait` was given.
-pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>, Vec<Exit>) {
-    let mut started = Vec::new();
-    let (new_rules, old_rules) = (rules::request(&plan), rules::deletion(&plan));
-    let (mut rules_added, mut rules_deleted) = (None, None);
-    for Step { object, action, notes } in plan.steps {
-        let (word, fields) = (action.word(), action.details().0.to_vec());
-        let end = match action {
-            // The plan has already shown the reason.
-            Action::Cannot { exit, why, .. } => Err(StepError { exit, outcome: "refused", why: why.join("; ") }),
-            Action::Surplus { why } => Err(StepError { exit: Exit::Partly, outcome: "kept", why: why.join("; ") }),
-            // Without the new rules, its VMs might lose their last one.
-            Action::DeleteRule { .. } if matches!(rules_added, Some(Err(_))) => {
-                let message = "it stays, because the new rules cannot be added".to_owned();
-                Err(report_failure(context, &object, &Failure::Ended { exit: Exit::Failed, message, hint: None }))
-            }
-            Action::Rule { .. } | Action::DeleteRule { .. } => {
-                let (request, sent) = match action {
-                    Action::Rule { .. } => (&new_rules, &mut rules_added),
-                    _ => (&old_rules, &mut rules_deleted),
-                };
-                if sent.is_none() {
-                    let changed = rules::send(context, request).await;
-                    *sent = Some(changed.map_err(|failure| report_failure(context, &object, &failure)));
-                }
-                sent.clone().transpose().map(|_| None)
-            }
-            action if action.sets_labels() && matches!(rules_added, Some(Err(_))) => {
-                let message = rules::WITHOUT_RULES.to_owned();
-                Err(report_failure(context, &object, &Failure::Ended { exit: Exit::Failed, message, hint: None }))
-            }
-            action => take(context, action).await.map_err(|failure| report_failure(context, &object, &failure)),
-        };
-        started.push(StartedStep { object, action: word, fields, notes, end });
-    }
-    let (mut outcomes, mut ends) = (Vec::new(), Vec::new());
-    for StartedStep { object, action, fields, notes, end } in started {
-        let end = match end {
-            Ok(Some((vm, goal))) => {
-                settle(context, vm, goal).await.map_err(|failure| report_failure(context, &object, &failure))
-            }
-            Ok(None) => Ok(()),
-            Err(ended) => Err(ended),
-        };
-        let (exit, outcome, error) = match end {
-            Ok(()) if action == Action::Unchanged.word() => (Exit::Done, "unchanged", None),
-            Ok(()) => (Exit::Done, "done", None),
-            Err(StepError { exit, outcome, why }) => (exit, outcome, Some(why)),
-        };
-        ends.push(exit);
-        outcomes.push(Outcome { object, action, outcome, error, fields, notes });
-    }
-    (outcomes, ends)
-}
-
-fn report_failure(context: &Context, object: &Object, failure: &Failure) -> StepError {
-    context.hint(&format!("{object}:"));
-    let exit = exit::report(failure, context.terminal);
-    let outcome = if exit == Exit::TimedOut { "going_on" } else { "failed" };
-    StepError { exit, outcome, why: failure.to_string() }
-}
-
+/// Takes a step that needs no other one.
 pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm, Goal)>, Failure> {
     match action {
-        Action::AddVersion { wanted } => add(context, *wanted).await.map(|()| None),
-        Action::ChangeVersion { template, update, .. } => {
-            context.value(wait::accepted(context.client.update_version(&template, &update)).await?);
-            context.progress.done(&format!("template {template} is changed"), "");
-            Ok(None)
+        Action::AddVersion { wanted, .. } => templates::add(context, &wanted).await.map(|()| None),
+        Action::ChangeTemplate { wanted, update, .. } => {
+            templates::change(context, &wanted, update.as_ref()).await.map(|()| None)
         }
+        Action::DeleteTemplate { name } => templates::delete(context, name).await.map(|()| None),
         Action::Create { wanted, request, .. } => {
             let vm = create(context, &wanted, &request).await?;
             complete(context, &wanted, &request, vm).await
@@ -173,7 +49,7 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
         Action::Change { wanted, vm, difference, cloud_init } => {
             change(context, &wanted, *vm, &difference, cloud_init.as_deref()).await
         }
-        Action::Label { node, fields, update } => label(context, &node, &fields, &update).await.map(|()| None),
+
         Action::Forward { request, fields, .. } => forward(context, &request, !fields.is_empty()).await.map(|()| None),
         Action::Delete { vm } => delete(context, *vm).await,
         Action::DeleteForward { forward, .. } => {
@@ -183,20 +59,12 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
         }
         Action::Rule { .. }
         | Action::DeleteRule { .. }
+        | Action::Setting(_)
+        | Action::Restore { .. }
+        | Action::LeftOut
         | Action::Unchanged
         | Action::Surplus { .. }
         | Action::Cannot { .. } => Ok(None),
-    }
-}
-
-async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
-    match wanted.image.add(context, &wanted.name).await {
-        // The plan cannot recognise a version by a SHA-512 that was not recorded.
-        Err(failure) if edit::has_code(&failure, ProblemCode::VersionExists) => {
-            context.hint(&format!("template {} has this version already", wanted.name));
-            Ok(())
-        }
-        added => added.map(drop),
     }
 }
 
@@ -331,12 +199,6 @@ async fn update(context: &Context, vm: &Vm, update: &VmUpdate) -> Result<Vm, Fai
     Ok(context.value(wait::accepted(context.client.update_vm(&vm.name, update, Some(vm.generation), &key)).await?))
 }
 
-async fn label(context: &Context, node: &NodeName, fields: &[Field], update: &NodeUpdate) -> Result<(), Failure> {
-    context.value(wait::accepted(context.client.update_node(node, update)).await?);
-    context.progress.done(&format!("node {node} is changed"), &names(fields));
-    Ok(())
-}
-
 async fn forward(context: &Context, request: &ForwardCreate, replace: bool) -> Result<(), Failure> {
     let (query, key) = (ForwardCreateQuery { replace, dry_run: false }, IdempotencyKey::random());
     let added = context.value(wait::accepted(context.client.add_forward(request, query, &key)).await?);
@@ -345,7 +207,7 @@ async fn forward(context: &Context, request: &ForwardCreate, replace: bool) -> R
     Ok(())
 }
 
-fn names(fields: &[Field]) -> String {
+pub(super) fn names(fields: &[Field]) -> String {
     fields.iter().map(|field| field.field.as_str()).collect::<Vec<_>>().join(", ")
 }
 
@@ -353,29 +215,6 @@ async fn delete(context: &Context, vm: Vm) -> Result<Option<(Vm, Goal)>, Failure
     let key = key(context, &("delete", vm.id, vm.generation))?;
     let gone = context.client.delete_vm_at(&vm.name, vm.generation, &key);
     Ok(Some((context.value(wait::accepted(gone).await?), Goal::Gone)))
-}
-
-/// Waits until a VM reaches the goal, unless `--no-wait` was given.
-async fn settle(context: &Context, vm: Vm, goal: Goal) -> Result<(), Failure> {
-    if !context.wait {
-        context.hint(&goal.follow(&vm.name));
-        return Ok(());
-    }
-    let phase = context.progress.phase(&format!("vm {} on {}: {}", vm.name, vm.node, goal.doing()));
-    let vm = wait::until(context, vm, goal, |vm| {
-        phase.doing(&format!("vm {} on {}: {}", vm.name, vm.node, vm.status.state));
-    })
-    .await?;
-    match goal {
-        Goal::Gone => phase.done(&format!("vm {} is deleted", vm.name), ""),
-        Goal::Stopped => phase.done(&format!("vm {} is stopped", vm.name), ""),
-        Goal::Running => phase.done(&format!("vm {} is running", vm.name), &address::of(&vm)),
-        _ => {
-            drop(phase);
-            wait::list_pending(context, &vm);
-        }
-    }
-    Ok(())
 }
 
 /// The idempotency key for a request: the same for equal requests. It contains only a digest of the request.

@@ -2,7 +2,7 @@
 
 use super::{
     compare::Field,
-    network::{Network, overlap},
+    network::{Network, Openings},
     plan::{Action, Object, Step},
     survey::describe,
 };
@@ -11,6 +11,7 @@ use crate::{
     exit::Failure,
     views::forward::{is_wider, requested_target},
 };
+use futures::future::join_all;
 use std::collections::BTreeMap;
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
@@ -20,7 +21,7 @@ use waifud_api::{
     vm_change::Loss,
 };
 use waifud_model::{
-    firewall::{Rule, Service, spelled},
+    firewall::{Guards, Service, spelled},
     forward::is_global,
     name::VmName,
 };
@@ -28,20 +29,19 @@ use waifud_model::{
 /// `is_coming` says whether an earlier step creates or changes a VM, so that its forwards cannot be checked yet.
 pub(super) async fn steps(
     context: &Context,
-    network: &Network,
+    network: &Network<'_>,
     is_coming: impl Fn(&VmName) -> bool,
 ) -> Result<Vec<Step>, Failure> {
     let present: BTreeMap<_, _> =
         network.forwards.iter().map(|forward| (forward.opening.as_str(), forward.request())).collect();
-    let deleted = if network.prunes { network.other_forwards() } else { Vec::new() };
-    let deleted = Vec::from_iter(deleted.iter().filter(|other| !other.is_shared).map(|other| other.forward.request()));
+    let deleted =
+        Vec::from_iter(network.other_forwards().iter().filter(|other| other.goes).map(|other| other.forward.request()));
     let rules = network.final_rules();
-    let mut steps = Vec::new();
-    let mut earlier = BTreeMap::<_, Vec<ForwardCreate>>::new();
-    for request in network.wanted_forwards.iter().cloned() {
-        let at_address = earlier.entry(request.at).or_default();
-        let overlapped = at_address.iter().find(|other| overlap(other, &request)).map(ForwardCreate::opening);
-        at_address.push(request.clone());
+    let (mut steps, mut tried) = (Vec::new(), Vec::new());
+    let (guards, deleted, mut earlier) = (Guards::new(&rules), Openings::of(&deleted), Openings::default());
+    for request in &network.wanted_forwards {
+        let overlapped = earlier.add(request).map(ForwardCreate::opening);
+        let request = request.clone();
         let object = Object::forward(request.opening());
         let old = present.get(object.name.as_str());
         let fields = old.map(|old| differences(old, &request)).unwrap_or_default();
@@ -49,8 +49,8 @@ pub(super) async fn steps(
             of: Loss::RULES.to_owned(),
             text: format!("this opens the {object} to more than {}", sources(old)),
         }));
-        let trial = ForwardCreateQuery { replace: true, dry_run: true };
-        let (action, notes) = if let Some(closed) = closed_target(&request, network, &rules) {
+
+        let (action, notes) = if let Some(closed) = closed_target(&request, network, &guards) {
             let ports = Service::behind(request.ports);
             let why = format!(
                 "the firewall closes {closed}, but this forward admits everyone; give it from, or add a rule that allows {ports} from anywhere"
@@ -63,21 +63,31 @@ pub(super) async fn steps(
             (Action::Cannot { fields, why, exit: Exit::Usage }, Vec::new())
         } else if request.vm.as_ref().is_some_and(&is_coming) {
             (Action::Forward { request, fields, losses }, vec!["it is checked after the step for its VM".to_owned()])
-        } else if let Some(other) = deleted.iter().find(|other| overlap(other, &request)) {
+        } else if let Some(other) = deleted.overlapped(&request) {
             let note = format!("it is checked after the deletion of {}", other.opening());
             (Action::Forward { request, fields, losses }, vec![note])
         } else {
-            match context.client.add_forward(&request, trial, &IdempotencyKey::random()).await {
-                Ok(answer) => (Action::Forward { request, fields, losses }, context.value(answer).warnings),
-                // The cluster's last check is by its present rules and labels. The one above has used those after the plan.
-                Err(ClientError::Problem(problem)) if is_closed_now(&request, &problem) => {
-                    (Action::Forward { request, fields, losses }, Vec::new())
-                }
-                Err(ClientError::Problem(problem)) => {
-                    (Action::Cannot { fields, why: vec![describe(&problem)], exit: problem.exit() }, Vec::new())
-                }
-                Err(error) => return Err(error.into()),
+            tried.push((object, request, fields, losses));
+            continue;
+        };
+        steps.push(Step { object, action, notes });
+    }
+    let trial = ForwardCreateQuery { replace: true, dry_run: true };
+    let answers = tried
+        .iter()
+        .map(async |(_, request, ..)| context.client.add_forward(request, trial, &IdempotencyKey::random()).await);
+    let answers = join_all(answers).await;
+    for ((object, request, fields, losses), answer) in tried.into_iter().zip(answers) {
+        let (action, notes) = match answer {
+            Ok(answer) => (Action::Forward { request, fields, losses }, context.value(answer).warnings),
+            // The cluster's last check is by its present rules and labels. The one above has used those after the plan.
+            Err(ClientError::Problem(problem)) if is_closed_now(&request, &problem) => {
+                (Action::Forward { request, fields, losses }, Vec::new())
             }
+            Err(ClientError::Problem(problem)) => {
+                (Action::Cannot { fields, why: vec![describe(&problem)], exit: problem.exit() }, Vec::new())
+            }
+            Err(error) => return Err(error.into()),
         };
         steps.push(Step { object, action, notes });
     }
@@ -85,16 +95,15 @@ pub(super) async fn steps(
 }
 
 /// The first VM to which a forward admits everyone, although the rules close that port. Its labels stand for later VMs.
-fn closed_target(forward: &ForwardCreate, network: &Network, rules: &[Rule]) -> Option<String> {
-    let ports = Service::behind(forward.ports);
-    let mut reached = network.labels.iter().filter(|(name, labels)| match &forward.labels {
-        Some(to) => network.leads(to, (name, labels)),
-        None => forward.vm.as_ref() == Some(*name),
-    });
+fn closed_target(forward: &ForwardCreate, network: &Network<'_>, guards: &Guards<'_>) -> Option<String> {
+    if !forward.from.is_empty() {
+        return None;
+    }
+    let (reached, is_closed) =
+        (network.reached(forward), |labels| guards.close(Service::behind(forward.ports), labels));
     match &forward.labels {
-        _ if !forward.from.is_empty() => None,
-        Some(to) if reached.clone().next().is_none() => ports.is_closed(to, rules).then(|| spelled(to)),
-        _ => reached.find(|(_, labels)| ports.is_closed(labels, rules)).map(|(name, _)| name.to_string()),
+        Some(to) if reached.is_empty() => is_closed(to).then(|| spelled(to)),
+        _ => reached.into_iter().find(|name| network.labels.get(*name).is_some_and(is_closed)).map(ToString::to_string),
     }
 }
 

@@ -1,8 +1,8 @@
-//! The plan of `apply`: one step for each object, in the order of execution. New template versions come first, then rules, changes
-//! to nodes and VMs, new VMs, forwards, and deletions.
+//! The plan of `apply`: one step for each object, in the order of execution.
 
 use super::{
     compare::{Difference, Field},
+    objects::Setting,
     read::{WantedTemplate, WantedVm},
 };
 use serde::Serialize;
@@ -10,7 +10,7 @@ use waifud_api::{
     cloud_init::CloudInit,
     exit::Exit,
     forward::{Forward, ForwardCreate},
-    node::NodeUpdate,
+    object::{self, ObjectAction, Row},
     template::VersionUpdate,
     vm::{Placement, Vm, VmCreate},
     vm_change::Loss,
@@ -18,12 +18,19 @@ use waifud_api::{
 use waifud_model::{
     firewall::Rule,
     ids::RuleId,
-    name::{NodeName, TemplateName},
+    name::{TargetName, TemplateName},
 };
+
+/// A question names at most so many deletions.
+const ASKED_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
+    /// What no file has, of the kinds that they mention, and what stays without a step.
+    pub(crate) left_over: Vec<Object>,
+    /// Whether a step is refused for a secret that is nowhere. Nothing is changed then.
+    pub(crate) lacks_secrets: bool,
 }
 
 #[derive(Debug)]
@@ -35,7 +42,13 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// The step for an object that `--prune` may not delete.
+    /// The step for an object that may belong to another cluster.
+    pub(super) fn left_out(object: Object) -> Self {
+        let note = "only one cluster may have it; if that is this one, add --take-over";
+        Self { object, action: Action::LeftOut, notes: vec![note.to_owned()] }
+    }
+
+    /// The step for an object that no file has, but that may not be deleted.
     pub(super) fn undeletable(object: Object, why: &str, exit: Exit) -> Self {
         let why = vec![format!("it is not in any file, but cannot be deleted: {why}")];
         Self { object, action: Action::Cannot { fields: Vec::new(), why, exit }, notes: Vec::new() }
@@ -50,7 +63,7 @@ pub(crate) struct Object {
 
 impl std::fmt::Display for Object {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", self.kind, self.name)
+        f.write_str(format!("{} {}", self.kind, self.name).trim_end())
     }
 }
 
@@ -63,8 +76,10 @@ impl Object {
         Self { kind: "template", name: name.to_string() }
     }
 
-    pub(crate) fn node(name: impl ToString) -> Self {
-        Self { kind: "node", name: name.to_string() }
+    /// An object of a kind without keys has no name here.
+    pub(crate) fn of(row: &Row, name: &str) -> Self {
+        let is_single = row.info.keys.is_empty() && name == object::SINGLE;
+        Self { kind: row.info.kind, name: if is_single { String::new() } else { name.to_owned() } }
     }
 
     pub(super) fn forward(opening: impl ToString) -> Self {
@@ -78,14 +93,27 @@ impl Object {
 
 #[derive(Debug)]
 pub(crate) enum Action {
+    /// Creates, changes or deletes an [object](waifud_api::object), in one request with others of its kind.
+    Setting(Box<Setting>),
     AddVersion {
         wanted: Box<WantedTemplate>,
+        losses: Vec<Loss>,
     },
-    /// Changes what is recorded about the system in a template version.
-    ChangeVersion {
-        template: TemplateName,
+    /// Changes the settings of a template, and with `update` what is recorded about the system in a version.
+    ChangeTemplate {
+        wanted: Box<WantedTemplate>,
         fields: Vec<Field>,
-        update: VersionUpdate,
+        update: Option<VersionUpdate>,
+        losses: Vec<Loss>,
+    },
+    DeleteTemplate {
+        name: TemplateName,
+    },
+    /// Creates a VM from its newest backup. `source` says which one, for people.
+    Restore {
+        wanted: Box<WantedVm>,
+        target: TargetName,
+        source: String,
     },
     /// Creates a VM. The placement is none if it is not known yet.
     Create {
@@ -99,11 +127,7 @@ pub(crate) enum Action {
         difference: Box<Difference>,
         cloud_init: Option<Box<CloudInit>>,
     },
-    Label {
-        node: NodeName,
-        fields: Vec<Field>,
-        update: NodeUpdate,
-    },
+
     /// Adds a forward. With `fields`, it replaces one that differs in them.
     Forward {
         request: ForwardCreate,
@@ -115,7 +139,9 @@ pub(crate) enum Action {
         rule: Rule,
     },
     Unchanged,
-    /// Deletes a VM that has the label for pruning and is not in any file.
+    /// Does not give this cluster what may belong to another one.
+    LeftOut,
+    /// Deletes a VM that is not in any file.
     Delete {
         vm: Box<Vm>,
     },
@@ -140,44 +166,66 @@ pub(crate) enum Action {
     },
 }
 
+/// What kind of step an action is, in the order of a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Effect {
+    AddVersion,
+    Change,
+    Create,
+    Delete,
+    Unchanged,
+    LeftOut,
+    Cannot,
+    Surplus,
+}
+
+impl Effect {
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Self::AddVersion => "add_version",
+            Self::Change => "change",
+            Self::Create => "create",
+            Self::Delete => "delete",
+            Self::Unchanged => "unchanged",
+            Self::LeftOut => "left_out",
+            Self::Cannot => "cannot",
+            Self::Surplus => "surplus",
+        }
+    }
+}
+
 impl Action {
     /// The fields that differ, and the reasons for a refusal.
     pub(crate) fn details(&self) -> (&[Field], &[String]) {
         match self {
             Self::Change { difference, .. } => (&difference.fields, &[]),
-            Self::Label { fields, .. } | Self::ChangeVersion { fields, .. } | Self::Forward { fields, .. } => {
-                (fields, &[])
-            }
+            Self::ChangeTemplate { fields, .. } | Self::Forward { fields, .. } => (fields, &[]),
+            Self::Setting(setting) => (&setting.fields, &[]),
             Self::Cannot { fields, why, .. } => (fields, why),
             Self::Surplus { why } => (&[], why),
             _ => (&[], &[]),
         }
     }
 
-    pub(crate) const fn word(&self) -> &'static str {
+    pub(crate) fn effect(&self) -> Effect {
         match self {
-            Self::AddVersion { .. } => "add_version",
-            Self::Create { .. } | Self::Rule { .. } => "create",
-            Self::Forward { fields, .. } if fields.is_empty() => "create",
-            Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } | Self::Forward { .. } => "change",
-            Self::Unchanged => "unchanged",
-            Self::Delete { .. } | Self::DeleteForward { .. } | Self::DeleteRule { .. } => "delete",
-            Self::Surplus { .. } => "surplus",
-            Self::Cannot { .. } => "cannot",
-        }
-    }
-
-    /// The position in the order of execution.
-    pub(crate) const fn rank(&self) -> u8 {
-        match self {
-            Self::AddVersion { .. } => 0,
-            Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } => 1,
-            Self::Forward { fields, .. } if !fields.is_empty() => 1,
-            Self::Create { .. } | Self::Forward { .. } | Self::Rule { .. } => 2,
-            Self::Delete { .. } | Self::DeleteForward { .. } | Self::DeleteRule { .. } => 3,
-            Self::Unchanged => 4,
-            Self::Cannot { .. } => 5,
-            Self::Surplus { .. } => 6,
+            Self::AddVersion { .. } => Effect::AddVersion,
+            Self::Setting(setting) => match setting.action {
+                ObjectAction::Create => Effect::Create,
+                ObjectAction::Change | ObjectAction::Unchanged => Effect::Change,
+                ObjectAction::Delete => Effect::Delete,
+            },
+            Self::Create { .. } | Self::Restore { .. } | Self::Rule { .. } => Effect::Create,
+            Self::Forward { fields, .. } if fields.is_empty() => Effect::Create,
+            Self::Change { .. } | Self::ChangeTemplate { .. } | Self::Forward { .. } => Effect::Change,
+            Self::Delete { .. }
+            | Self::DeleteForward { .. }
+            | Self::DeleteRule { .. }
+            | Self::DeleteTemplate { .. } => Effect::Delete,
+            Self::Unchanged => Effect::Unchanged,
+            Self::LeftOut => Effect::LeftOut,
+            Self::Cannot { .. } => Effect::Cannot,
+            Self::Surplus { .. } => Effect::Surplus,
         }
     }
 
@@ -185,16 +233,20 @@ impl Action {
     pub(super) fn sets_labels(&self) -> bool {
         match self {
             Self::Create { request, .. } => !request.labels.is_empty(),
+            Self::Restore { .. } => true,
             Self::Change { difference, .. } => !difference.update.labels.is_empty(),
             _ => false,
         }
     }
 
-    /// The protections that a VM loses by it.
+    /// The protections that are lost by it.
     pub(crate) fn losses(&self) -> &[Loss] {
         match self {
             Self::Change { difference, .. } => &difference.losses,
-            Self::Forward { losses, .. } => losses,
+            Self::Forward { losses, .. } | Self::AddVersion { losses, .. } | Self::ChangeTemplate { losses, .. } => {
+                losses
+            }
+            Self::Setting(setting) => &setting.losses,
             _ => &[],
         }
     }
@@ -203,7 +255,7 @@ impl Action {
     pub(crate) fn loses(&self, object: &Object) -> Option<String> {
         match self {
             Self::Delete { vm } => Some(format!("{object} on {} with its disks", vm.node)),
-            Self::DeleteForward { .. } | Self::DeleteRule { .. } => Some(object.to_string()),
+            _ if self.effect() == Effect::Delete => Some(object.to_string()),
             Self::Change { difference, .. } if !difference.lost.is_empty() || difference.replica == Some(None) => {
                 let mut disks: Vec<_> = difference.lost.iter().map(|(name, size)| format!("{name} ({size})")).collect();
                 disks.extend((difference.replica == Some(None)).then(|| "the replica".to_owned()));
@@ -226,6 +278,8 @@ impl Plan {
             true => "Only VMs and disks can be brought back, for a limited time.",
             false => "This cannot be undone.",
         };
+        let lost =
+            if lost.len() > ASKED_MAX { vec![format!("what the plan lists, {} in all", lost.len())] } else { lost };
         let deletions = (!lost.is_empty()).then(|| format!("Delete {}? {undo}", lost.join("; ")));
         let losses = self.steps.iter().flat_map(|step| step.action.losses()).map(|loss| loss.text.as_str());
         let losses = Vec::from_iter(losses).join("; ");
@@ -242,7 +296,7 @@ impl Plan {
     }
 
     pub(crate) fn sort(&mut self) {
-        self.steps.sort_by(|a, b| (a.action.rank(), &a.object).cmp(&(b.action.rank(), &b.object)));
+        self.steps.sort_by(|a, b| (a.action.effect(), &a.object).cmp(&(b.action.effect(), &b.object)));
     }
 
     pub(crate) fn rows(&self) -> Vec<PlanRow<'_>> {
@@ -274,6 +328,6 @@ impl<'a> PlanRow<'a> {
             _ => None,
         };
         let (fields, why) = step.action.details();
-        Self { object: &step.object, action: step.action.word(), node, fields, why, notes: &step.notes }
+        Self { object: &step.object, action: step.action.effect().word(), node, fields, why, notes: &step.notes }
     }
 }

@@ -18,7 +18,7 @@ use waifud_model::firewall::Rule;
 pub(super) const WITHOUT_RULES: &str = "it may need the new rules, which cannot be added";
 
 /// Adds a step for each rule to a plan that has those of the VMs.
-pub(super) async fn plan(context: &Context, network: &Network, plan: &mut Plan) -> Result<(), Failure> {
+pub(super) async fn plan(context: &Context, network: &Network<'_>, plan: &mut Plan) -> Result<(), Failure> {
     let present: BTreeSet<_> = network.rules.iter().map(Rule::id).collect();
     // The exports of two VMs may have the same rule.
     let wanted: BTreeMap<_, _> = network.wanted_rules.iter().map(|rule| (rule.to_string(), rule.clone())).collect();
@@ -27,7 +27,7 @@ pub(super) async fn plan(context: &Context, network: &Network, plan: &mut Plan) 
         Step { object: Object::rule(name), action, notes: Vec::new() }
     };
     plan.steps.extend(wanted.into_iter().map(step));
-    let request = request(plan);
+    let request = request(&plan.steps);
     if request.add.is_empty() {
         return Ok(());
     }
@@ -76,22 +76,17 @@ pub(super) async fn plan(context: &Context, network: &Network, plan: &mut Plan) 
     Ok(())
 }
 
-/// The request for all new rules of a plan.
-pub(super) fn request(plan: &Plan) -> NetRulesChange {
-    let new = plan.steps.iter().filter_map(|step| match &step.action {
-        Action::Rule { rule } => Some(rule.clone().into()),
-        _ => None,
-    });
-    NetRulesChange { add: new.collect(), delete: Vec::new() }
-}
-
-/// The request for all rules that a plan deletes.
-pub(super) fn deletion(plan: &Plan) -> NetRulesChange {
-    let old = plan.steps.iter().filter_map(|step| match step.action {
-        Action::DeleteRule { id } => Some(id),
-        _ => None,
-    });
-    NetRulesChange { add: Vec::new(), delete: old.collect() }
+/// The request for the steps that add or delete rules.
+pub(super) fn request(steps: &[Step]) -> NetRulesChange {
+    let mut request = NetRulesChange::default();
+    for step in steps {
+        match &step.action {
+            Action::Rule { rule } => request.add.push(rule.clone().into()),
+            Action::DeleteRule { id } => request.delete.push(*id),
+            _ => {}
+        }
+    }
+    request
 }
 
 pub(super) async fn send(context: &Context, request: &NetRulesChange) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 
 use super::{
     compare::Field,
-    plan::{Action, Plan, Step},
+    plan::{Action, Effect, Plan, Step},
 };
 use crate::{
     image::{Image, Source},
@@ -15,6 +15,9 @@ use waifud_api::{forward::ForwardCreate, vm::VmCreate};
 /// Longer values are cut, because labels and descriptions can be very long.
 const VALUE_MAX: usize = 60;
 
+/// More objects that are left over are only counted.
+const NAMED_MAX: usize = 10;
+
 pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
     let mut text = String::new();
     let width = plan.steps.iter().map(|step| step.object.to_string().chars().count()).max().unwrap_or(0);
@@ -26,20 +29,30 @@ pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
     text
 }
 
+/// Names what no file has and what stays, in one line.
+pub(crate) fn left_over(plan: &Plan, is_exact: bool) -> Option<String> {
+    let names = Vec::from_iter(plan.left_over.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
+    let more = plan.left_over.len().saturating_sub(NAMED_MAX);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let fate =
+        if is_exact { "--exact never removes these" } else { "to see which of them would go: --exact --dry-run" };
+    (!names.is_empty()).then(|| printable(&format!("in no file, and kept: {names}{more}; {fate}")))
+}
+
 fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
-    let (mark, tone) = match &step.action {
-        Action::AddVersion { .. } | Action::Create { .. } | Action::Rule { .. } => ("+", Tone::Good),
-        Action::Forward { fields, .. } if fields.is_empty() => ("+", Tone::Good),
-        Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } | Action::Forward { .. } => {
-            ("~", Tone::Warn)
-        }
-        Action::Delete { .. } | Action::DeleteForward { .. } | Action::DeleteRule { .. } => ("-", Tone::Bad),
-        Action::Unchanged => ("=", Tone::Plain),
-        Action::Cannot { .. } | Action::Surplus { .. } => ("!", Tone::Bad),
+    let (mark, tone) = match step.action.effect() {
+        Effect::AddVersion | Effect::Create => ("+", Tone::Good),
+        Effect::Change => ("~", Tone::Warn),
+        Effect::Delete => ("-", Tone::Bad),
+        Effect::Unchanged => ("=", Tone::Plain),
+        Effect::LeftOut => ("?", Tone::Warn),
+        Effect::Cannot | Effect::Surplus => ("!", Tone::Bad),
     };
     let what = match &step.action {
-        Action::AddVersion { wanted } => from(&wanted.image),
-        Action::ChangeVersion { .. } => "the system in its image".to_owned(),
+        Action::AddVersion { wanted, .. } => from(&wanted.image),
+        Action::ChangeTemplate { update: Some(_), .. } => "the system in its image".to_owned(),
+        Action::Restore { source, .. } => source.clone(),
+        Action::LeftOut => "left out".to_owned(),
         Action::Create { request, placement, .. } => {
             let place = placement.as_ref().map(|placement| format!("; on {}: {}", placement.node, reasons(placement)));
             format!("{}{}", made_of(request), place.unwrap_or_default())
@@ -47,12 +60,15 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
         Action::Change { vm, .. } => format!("on {}", vm.node),
         Action::Forward { request, .. } => opened(request),
         Action::DeleteForward { forward, .. } => format!("{}: not in any file", opened(&forward.request())),
-        Action::DeleteRule { .. } | Action::Surplus { .. } => "not in any file".to_owned(),
-        Action::Rule { .. } => "new".to_owned(),
-        Action::Label { .. } => "labels".to_owned(),
+        Action::Surplus { .. } => "not in any file".to_owned(),
         Action::Delete { vm } => format!("on {}, disk {}: not in any file", vm.node, vm.disk),
         Action::Unchanged => "unchanged".to_owned(),
         Action::Cannot { .. } => "cannot be done".to_owned(),
+        other => match other.effect() {
+            Effect::Create => "new".to_owned(),
+            Effect::Delete => "not in any file".to_owned(),
+            _ => "settings".to_owned(),
+        },
     };
     let object = step.object.to_string();
     let _ = writeln!(text, "{} {object:width$}  {}", tone.paint(mark, colour), printable(&what));
@@ -118,28 +134,26 @@ fn made_of(request: &VmCreate) -> String {
 
 /// `1 to create, 2 to change, 3 unchanged`.
 fn counts(plan: &Plan) -> String {
-    let mut counts = BTreeMap::<u8, (usize, &str)>::new();
+    let mut counts = BTreeMap::<Effect, (usize, &str)>::new();
     for step in &plan.steps {
-        let words = match &step.action {
-            Action::AddVersion { .. } => "template versions to add",
-            Action::Create { .. } | Action::Rule { .. } => "to create",
-            Action::Forward { fields, .. } if fields.is_empty() => "to create",
-            Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } | Action::Forward { .. } => {
-                "to change"
-            }
-            Action::Delete { .. } | Action::DeleteForward { .. } | Action::DeleteRule { .. } => "to delete",
-            Action::Surplus { .. } => "not in any file",
-            Action::Unchanged => "unchanged",
-            Action::Cannot { .. } => "that cannot be done",
+        let words = match step.action.effect() {
+            Effect::AddVersion => "template versions to add",
+            Effect::Create => "to create",
+            Effect::Change => "to change",
+            Effect::Delete => "to delete",
+            Effect::Surplus => "not in any file",
+            Effect::Unchanged => "unchanged",
+            Effect::LeftOut => "left out",
+            Effect::Cannot => "that cannot be done",
         };
-        counts.entry(step.action.rank()).or_insert((0, words)).0 += 1;
+        counts.entry(step.action.effect()).or_insert((0, words)).0 += 1;
     }
     let one = |words: &str| words.replace("versions", "version");
     let words: Vec<_> = counts
         .values()
         .map(|(count, words)| if *count == 1 { format!("1 {}", one(words)) } else { format!("{count} {words}") })
         .collect();
-    words.join(", ")
+    if words.is_empty() { "nothing to change".to_owned() } else { words.join(", ") }
 }
 
 #[cfg(test)]

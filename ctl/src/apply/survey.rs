@@ -4,47 +4,69 @@
 //! reached is there no plan.
 
 use super::{
-    compare::{self, Difference, Field},
-    forwards,
+    compare::{self, Difference},
+    defaults, forwards,
     network::Network,
-    plan::{Action, Object, Plan, Step},
+    objects,
+    plan::{Action, Effect, Object, Plan, Step},
     prune::{self, Named},
-    read::{Wanted, WantedNode, WantedTemplate, WantedVm},
-    rules,
+    read::{Wanted, WantedVm},
+    restore::Backups,
+    rules, templates,
 };
 use crate::{
     context::Context,
     exit::{Failure, cause, field_errors},
     wait,
 };
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     cloud_init::{CloudInit, CloudInitQuery},
     document::VmDocument,
     exit::Exit,
-    node::NodeUpdate,
-    problem::Problem,
+    filter::Filter,
+    object::KINDS,
+    problem::{Problem, ProblemCode},
     replica::ReplicateQuery,
-    template::{Template, TemplateVersion, VersionUpdate},
     vm::{StatedDefaults, Vm, VmCreate},
     vm_change::VmUpdate,
 };
 use waifud_model::{
-    labels::Label,
-    name::{Names, TemplateName, VmName},
+    labels::{Label, Labels},
+    name::{Names, TargetName, TemplateName, VmName},
     settings::is_blank,
 };
 
-/// The number of parallel requests: enough to plan a hundred VMs quickly without loading the nodes.
-pub(super) const AT_ONCE: usize = 8;
+/// What the command line asks for beside the files.
+#[derive(Debug, Default)]
+pub(crate) struct Options {
+    /// Delete the rules and forwards that the files lack for their targets, and with `labels` the VMs that they lack.
+    pub(crate) prune: bool,
+    /// Delete what the files lack of the kinds that they mention, and reset missing fields.
+    pub(crate) exact: bool,
+    /// Only objects with all of these go.
+    pub(crate) labels: Vec<Label>,
+    /// Those of the caller's token, if that matters.
+    pub(crate) scope: Labels,
+    pub(crate) take_over: bool,
+    pub(crate) disks_from: Option<TargetName>,
+}
+
+impl Options {
+    /// Whether an object with these labels may go.
+    pub(super) fn covers(&self, labels: &Labels) -> bool {
+        self.labels.iter().all(|label| labels.has(label)) && labels.contains_all(&self.scope)
+    }
+}
 
 /// What earlier steps of the plan bring, so that the cluster cannot check a new VM that needs it yet.
 #[derive(Debug, Default)]
 struct Coming {
     templates: BTreeSet<TemplateName>,
-    node_labels: bool,
+    /// Whether the cluster, a node or a device changes.
+    hosts: bool,
     /// The new VMs, each with its [`Self::turn`].
     vms: BTreeMap<VmName, usize>,
 }
@@ -73,63 +95,141 @@ impl Coming {
     }
 }
 
-/// Makes the plan. With `prune`, it deletes the rules and forwards that `wanted` lacks for its targets, and the VMs that it lacks
-/// and that have all these labels; if there are no labels, no VMs.
-pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: Option<&[Label]>) -> Result<Plan, Failure> {
+pub(crate) async fn survey(context: &Context, mut wanted: Wanted, options: &Options) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
-    let mut coming = Coming::default();
-    if !wanted.templates.is_empty() {
-        let have = context.value(context.client.templates().await?);
-        for template in wanted.templates {
-            let step = version(context, template, &have)?;
-            if let Action::AddVersion { wanted, .. } = &step.action {
-                coming.templates.insert(wanted.name.clone());
-            }
-            plan.steps.push(step);
+    let mut others = Vec::new();
+    let mut plan_objects = async |after_vms: bool, plan: &mut Plan| {
+        for row in
+            KINDS.iter().filter(|row| row.info.after_vms == after_vms && wanted.mentioned.contains(row.info.kind))
+        {
+            let own = wanted.objects.extract_if(.., |object| object.row.info.kind == row.info.kind).collect();
+            others.push((row, objects::plan(context, row, own, options, plan).await?));
         }
+        Ok::<_, Failure>(())
+    };
+    plan_objects(false, &mut plan).await?;
+    if wanted.mentioned.contains("template") {
+        templates::plan(context, wanted.templates, &wanted.vms, options, &mut plan).await?;
     }
-    let steps = stream::iter(wanted.nodes).map(|node| labels(context, node)).buffered(AT_ONCE);
-    plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
-    coming.node_labels = plan.steps.iter().any(|step| matches!(step.action, Action::Label { .. }));
+    let prunes_vms = options.prune && !options.labels.is_empty();
+    let needs_vms =
+        ["vm", "forward", "backup_schedule", "snapshot_schedule"].iter().any(|kind| wanted.mentioned.contains(kind));
+    let vms = if needs_vms || prunes_vms { present(context, &wanted.vms).await? } else { Vec::new() };
     let mut named = Named { described: BTreeSet::new(), awaited: BTreeMap::new() };
     for WantedVm { document, .. } in &wanted.vms {
-        named.described.insert(document.name.clone());
         let awaited = document.start_after.iter().flat_map(|names| names.iter());
         named.awaited.extend(awaited.map(|name| (name.clone(), document.name.clone())));
     }
-    let found = stream::iter(wanted.vms).map(|vm| with_present(context, vm)).buffered(AT_ONCE);
-    let mut found: Vec<_> = found.try_collect().await?;
-    coming.add_vms(&Vec::from_iter(found.iter().filter(|(_, vm)| vm.is_none()).map(|(wanted, _)| &wanted.document)));
-    // Each dry run counts the VMs and replicas that the earlier ones have placed, so they go in the order of the steps.
-    found.sort_by_key(|(wanted, vm)| (coming.turn(&wanted.document), vm.is_none(), wanted.document.name.clone()));
-    for (wanted, vm) in found {
-        plan.steps.push(match vm {
-            Some(vm) => change(context, wanted, vm, &coming).await?,
-            None => new(context, wanted, &coming).await?,
-        });
+    let coming = plan_vms(context, wanted.vms, &vms, options, &mut plan).await?;
+    named
+        .described
+        .extend(plan.steps.iter().filter(|step| step.object.kind == "vm").map(|step| step.object.name.clone()));
+
+    let mut network =
+        Network::read(context, (wanted.forwards, wanted.rules), &wanted.mentioned, &vms, options, &mut plan).await?;
+    if prunes_vms || wanted.mentioned.contains("vm") {
+        prune::plan(context, &vms, &named, &mut network, &mut plan).await?;
     }
-    let forwards = wanted.forwards.into_iter().map(|forward| forward.document).collect();
-    let mut network = Network::read(context, (forwards, wanted.rules), &plan, prune.is_some()).await?;
-    if let Some(labels) = prune.filter(|labels| !labels.is_empty()) {
-        plan.steps.extend(prune::steps(context, labels, &named, &mut network).await?);
-    }
-    let gets_card = |step: &Step, name: &VmName| matches!(&step.action, Action::Change { vm, difference, .. } if vm.name == *name && difference.update.cluster_card.is_some());
-    let is_coming =
-        |name: &VmName| coming.vms.contains_key(name) || plan.steps.iter().any(|step| gets_card(step, name));
+    let gets_card = plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Change { vm, difference, .. } if difference.update.cluster_card.is_some() => Some(&vm.name),
+        _ => None,
+    });
+    let gets_card: BTreeSet<_> = gets_card.collect();
+    let is_coming = |name: &VmName| coming.vms.contains_key(name) || gets_card.contains(name);
     let of_forwards = forwards::steps(context, &network, is_coming).await?;
     plan.steps.extend(of_forwards);
     rules::plan(context, &network, &mut plan).await?;
     network.plan_others(context, &mut plan).await?;
+    plan_objects(true, &mut plan).await?;
+    for of_kind in others {
+        objects::plan_others(context, of_kind, &vms, options, &mut plan).await?;
+    }
     plan.sort();
-    plan.steps.sort_by_key(|step| match &step.action {
-        Action::AddVersion { .. } => 0,
-        Action::Rule { .. } => 1,
-        Action::Create { wanted, .. } | Action::Change { wanted, .. } => 2 + coming.turn(&wanted.document),
-        Action::ChangeVersion { .. } | Action::Label { .. } => 2,
-        Action::DeleteForward { is_in_the_way: true, .. } => usize::MAX - 1,
-        _ => usize::MAX,
-    });
+    plan.steps.sort_by_cached_key(|step| stage(&step.action, &coming));
     Ok(plan)
+}
+
+/// The order of execution: what VMs need, the VMs, their forwards, deletions, and what needs the VMs.
+fn stage(action: &Action, coming: &Coming) -> (u8, usize, bool) {
+    match action {
+        Action::Setting(setting) => {
+            let stage = if action.effect() == Effect::Delete { 7 } else { u8::from(setting.row.info.after_vms) * 6 };
+            (stage, KINDS.iter().take_while(|row| row.info.kind != setting.row.info.kind).count(), false)
+        }
+        Action::AddVersion { .. } | Action::ChangeTemplate { .. } => (1, 0, false),
+        Action::Rule { .. } => (2, 0, false),
+        Action::Change { wanted, .. } | Action::Restore { wanted, .. } => (3, coming.turn(&wanted.document), false),
+        // The cluster could otherwise choose an address that a later document names.
+        Action::Create { wanted, .. } => (3, coming.turn(&wanted.document), wanted.document.address.is_none()),
+        Action::DeleteForward { is_in_the_way: true, .. } => (4, 0, false),
+        _ if action.effect() < Effect::Unchanged => (5, 0, false),
+        _ => (8, 0, false),
+    }
+}
+
+/// All VMs. If a wanted one is not among them, asking for it makes the node catch up first.
+async fn present(context: &Context, wanted: &[WantedVm]) -> Result<Vec<Vm>, Failure> {
+    let list = async || Ok::<_, Failure>(context.value(context.client.vms(&Filter::default()).await?));
+    let vms = list().await?;
+    let names: BTreeSet<_> = vms.iter().map(|vm| &vm.name).collect();
+    let Some(missing) = wanted.iter().find(|vm| !names.contains(&vm.document.name)) else { return Ok(vms) };
+    match context.client.vm(&missing.document.name).await {
+        Err(error) if !wait::is_missing(&error) => Err(error.into()),
+        _ => list().await,
+    }
+}
+
+async fn plan_vms(
+    context: &Context,
+    wanted: Vec<WantedVm>,
+    vms: &[Vm],
+    options: &Options,
+    plan: &mut Plan,
+) -> Result<Coming, Failure> {
+    let mut coming = Coming::default();
+    for Step { object, action, .. } in &plan.steps {
+        coming.hosts |= matches!(action, Action::Setting(_)) && ["cluster", "node", "device"].contains(&object.kind);
+        if let Action::AddVersion { wanted, .. } = action {
+            coming.templates.insert(wanted.name.clone());
+        }
+    }
+    // A name wins over an id.
+    let by_id = vms.iter().map(|vm| (vm.id.to_string(), vm));
+    let by_name: BTreeMap<_, _> = by_id.chain(vms.iter().map(|vm| (vm.name.to_string(), vm))).collect();
+    let mut found =
+        Vec::from_iter(wanted.into_iter().map(|wanted| (by_name.get(wanted.document.name.as_str()).copied(), wanted)));
+    coming.add_vms(&Vec::from_iter(found.iter().filter(|(vm, _)| vm.is_none()).map(|(_, wanted)| &wanted.document)));
+    let backups = match options.disks_from.as_ref().filter(|_| !coming.vms.is_empty()) {
+        Some(target) => Some(Backups::for_plan(context, target, plan).await?),
+        None => None,
+    };
+    // Each dry run counts the VMs and replicas that the earlier ones have placed, so they go in the order of the steps.
+    found.sort_by_cached_key(|(vm, WantedVm { document, .. })| {
+        (coming.turn(document), vm.is_none(), vm.is_none() && document.address.is_none(), document.name.clone())
+    });
+    let step = async |(vm, mut wanted): (Option<&Vm>, WantedVm)| match (vm, &backups) {
+        (Some(vm), _) => {
+            if options.exact {
+                let filled = defaults::filled(&wanted.document, vm, !options.scope.is_empty());
+                wanted.document = filled.map_err(|error| Failure::Io { what: "the defaults", source: error.into() })?;
+            }
+            change(context, wanted, vm.clone(), &coming).await
+        }
+        (None, Some(backups)) if !backups.lacks(&wanted) => Ok(backups.step(wanted)),
+        (None, _) => {
+            let mut step = new(context, wanted, &coming).await?;
+            step.notes.extend(
+                backups
+                    .iter()
+                    .map(|backups| format!("{} has no backup of it, so it begins with new disks", backups.target)),
+            );
+            Ok(step)
+        }
+    };
+    for step in join_all(found.into_iter().map(step)).await {
+        plan.steps.push(step?);
+    }
+    Ok(coming)
 }
 
 /// The step for one VM, without regard to others. `vm` is none for a new one.
@@ -140,71 +240,7 @@ pub(crate) async fn step_for(context: &Context, wanted: WantedVm, vm: Option<Vm>
     }
 }
 
-/// The step for a template: adds a version unless there is one with the same checksum.
-fn version(context: &Context, mut wanted: WantedTemplate, have: &[Template]) -> Result<Step, Failure> {
-    let object = Object::template(&wanted.name);
-    wanted.image.checksum = wanted.image.find_checksum(context)?;
-    let template = have.iter().find(|template| template.name == wanted.name);
-    let versions = template.map(|template| template.versions.as_slice()).unwrap_or_default();
-    let place = wanted.image.checksum.and_then(|checksum| versions.iter().position(|version| version.has(checksum)));
-    let notes = match place {
-        Some(place) if place > 0 => {
-            vec!["it has this version, but its name alone means a newer one".to_owned()]
-        }
-        _ => Vec::new(),
-    };
-    let action = match place.and_then(|place| versions.get(place)) {
-        Some(version) => change_version(wanted, version),
-        None => Action::AddVersion { wanted: Box::new(wanted) },
-    };
-    Ok(Step { object, action, notes })
-}
-
-/// The action for a version that the template has.
-fn change_version(wanted: WantedTemplate, version: &TemplateVersion) -> Action {
-    let changed = wanted.image.system.without(&version.system());
-    if changed.is_unknown() {
-        return Action::Unchanged;
-    }
-    let values = version.system().fields().into_iter().zip(changed.fields()).filter(|(_, (_, new))| new.is_some());
-    let fields =
-        values.map(|((name, old), (_, new))| Field { field: name.to_owned(), old, new, takes: None }).collect();
-    let update =
-        VersionUpdate { version: Some(version.version.into()), ..VersionUpdate::default() }.with_system(changed);
-    Action::ChangeVersion { template: wanted.name, fields, update }
-}
-
-/// The step for a node. A document can only change the labels of a node, not create one.
-async fn labels(context: &Context, wanted: WantedNode) -> Result<Step, Failure> {
-    let object = Object::node(&wanted.document.name);
-    let node = match context.client.node(&wanted.document.name).await {
-        Ok(answer) => context.value(answer),
-        Err(ClientError::Problem(problem)) if problem.exit() == Exit::NotFound => {
-            let joins =
-                "a machine must join the cluster itself: waifud join, with a token from waifuctl cluster token create";
-            let (why, exit) = (vec![describe(&problem), joins.to_owned()], problem.exit());
-            return Ok(Step { object, action: Action::Cannot { fields: Vec::new(), why, exit }, notes: Vec::new() });
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let labels = wanted.document.labels.unwrap_or_else(|| node.labels.clone());
-    let (fields, labels) = compare::labels(&labels, &node.labels);
-    let action = if fields.is_empty() {
-        Action::Unchanged
-    } else {
-        Action::Label { node: node.name, fields, update: NodeUpdate { labels } }
-    };
-    Ok(Step { object, action, notes: Vec::new() })
-}
-
-/// A document with the VM of its name, if there is one.
-async fn with_present(context: &Context, wanted: WantedVm) -> Result<(WantedVm, Option<Vm>), Failure> {
-    match context.client.vm(&wanted.document.name).await {
-        Ok(answer) => Ok((wanted, Some(context.value(answer)))),
-        Err(error) if wait::is_missing(&error) => Ok((wanted, None)),
-        Err(error) => Err(error.into()),
-    }
-}
+const HOSTS_CHANGED: &str = "the nodes are changed";
 
 async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Step, Failure> {
     let object = Object::vm(&wanted.document.name);
@@ -213,7 +249,9 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
         return Ok(Step { object, action, notes: Vec::new() });
     }
     if waifud_api::document::is_no_template(&wanted.document.template) {
-        let why = vec!["template is missing: there is no such VM yet, and a new one needs that".to_owned()];
+        let why = vec![
+            "template is missing: there is no such VM yet, and a new one needs that, or --disks-from TARGET".to_owned(),
+        ];
         let action = Action::Cannot { fields: Vec::new(), why, exit: Exit::Usage };
         return Ok(Step { object, action, notes: Vec::new() });
     }
@@ -229,12 +267,15 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
         .into_iter()
         .flatten()
         .find(|t| coming.templates.contains(&t.name));
-    let for_labels =
-        (coming.node_labels && !is_blank(&request.node_labels)).then(|| "the nodes are labelled".to_owned());
-    if let Some(until) = waits.map(|template| format!("template {} is available", template.name)).or(for_labels) {
-        let notes = vec![format!("its node is chosen once {until}")];
+    let later = |wanted, request, until: &str| {
         let action = Action::Create { wanted: Box::new(wanted), request, placement: None };
-        return Ok(Step { object, action, notes });
+        Ok(Step { object: object.clone(), action, notes: vec![format!("its node is chosen once {until}")] })
+    };
+    if let Some(until) = waits.map(|template| format!("template {} is available", template.name)) {
+        return later(wanted, request, &until);
+    }
+    if coming.hosts && !(is_blank(&request.node_labels) && is_blank(&request.devices)) {
+        return later(wanted, request, HOSTS_CHANGED);
     }
     let trial =
         VmCreate { start_after: coming.without_new(&wanted.document.name, &request.start_after), ..(*request).clone() };
@@ -245,6 +286,9 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
             let placement = Some(found.placement);
             (request.cpus, request.memory) = found.cpus.zip(found.memory).unwrap_or((request.cpus, request.memory));
             Ok(Step { object, action: Action::Create { wanted: Box::new(wanted), request, placement }, notes })
+        }
+        Err(ClientError::Problem(problem)) if coming.hosts && problem.code == ProblemCode::NoNodeFits => {
+            later(wanted, request, HOSTS_CHANGED)
         }
         Err(error) => refused(object, &wanted, Difference::default(), error),
     }
@@ -277,6 +321,9 @@ async fn change(context: &Context, mut wanted: WantedVm, vm: Vm, coming: &Coming
     }
     let start_after = difference.update.start_after.as_ref().map(|order| coming.without_new(&vm.name, order));
     let mut trial = VmUpdate { start_after, ..difference.update.clone() };
+    if coming.hosts && trial.devices.take().is_some() {
+        notes.push(format!("its devices are checked once {HOSTS_CHANGED}"));
+    }
     if vm.status.replica.is_none() {
         compare::after_replica(&wanted.document, &mut trial.failover);
     }

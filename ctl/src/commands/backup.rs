@@ -13,7 +13,6 @@ use crate::{
     complete, confirm,
     context::Context,
     exit::{self, Failure},
-    progress::Phase,
     views::backup::{details, label},
     wait,
 };
@@ -21,11 +20,9 @@ use choice::{Choice, FileChoice};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    time::Duration,
 };
 use waifud_api::{
     backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery, VerifyQuery},
-    client::{Answer, ClientError},
     exit::Exit,
     vm::Vm,
 };
@@ -35,8 +32,6 @@ use waifud_model::{
     name::{DiskName, NodeName, TargetName, VmName},
 };
 
-/// How often the progress of a task is read.
-const PROGRESS_AGAIN: Duration = Duration::from_secs(1);
 /// More VMs than this are only counted in a hint.
 const NAMED: usize = 8;
 
@@ -250,29 +245,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     }
 }
 
-/// Waits for a request, and shows the progress of the task that is about `object`.
-async fn follow<T>(
-    context: &Context,
-    phase: &Phase,
-    object: &str,
-    request: impl Future<Output = Result<Answer<T>, ClientError>>,
-) -> Result<T, Failure> {
-    let meter = phase.meter();
-    let watch = async {
-        loop {
-            tokio::time::sleep(PROGRESS_AGAIN).await;
-            // The request itself reports every failure.
-            let tasks = context.client.tasks().await.map(|answer| answer.value).unwrap_or_default();
-            let progress = tasks.iter().filter(|task| task.object == object).find_map(|task| task.done.zip(task.total));
-            progress.into_iter().for_each(|(done, total)| meter(done.as_bytes(), total.as_bytes()));
-        }
-    };
-    tokio::select! {
-        answer = wait::job(context, request) => answer,
-        never = watch, if context.terminal.can_ask() => never,
-    }
-}
-
 async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> Result<Vec<Backup>, Failure> {
     let what = vm.map_or_else(|| "the cluster's state".to_owned(), ToString::to_string);
     let phase = context.progress.transfer(&format!("backing up {what}"));
@@ -287,11 +259,11 @@ async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> 
     let earlier = if context.wait { BTreeSet::new() } else { tasks().await };
     let begun = async {
         while tasks().await.is_subset(&earlier) {
-            tokio::time::sleep(PROGRESS_AGAIN).await;
+            tokio::time::sleep(wait::PROGRESS_AGAIN).await;
         }
     };
     let backup = tokio::select! {
-        backup = follow(context, &phase, &object, context.client.create_backup(vm, query)) => backup?,
+        backup = wait::with_progress(context, &phase, &object, context.client.create_backup(vm, query)) => backup?,
         () = begun, if !context.wait => {
             context.hint(&format!("{what} is being backed up:  waifuctl task list"));
             return Ok(Vec::new());
@@ -365,7 +337,7 @@ async fn verify(context: &Context, Verify { backups, boot, expect, node }: Verif
             let backup = choice.find(context).await?;
             let phase = context.progress.transfer(&format!("checking {}", label(&backup)));
             let object = format!("backup/{}", backup.short_id());
-            follow(context, &phase, &object, context.client.verify_backup(backup.id, &query)).await?;
+            wait::with_progress(context, &phase, &object, context.client.verify_backup(backup.id, &query)).await?;
             phase.done(
                 &format!("{} is intact", label(&backup)),
                 if boot { "its guest has booted" } else { "all its data was read" },

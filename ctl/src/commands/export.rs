@@ -1,4 +1,4 @@
-//! `export`: prints VMs, templates, node labels, forwards and rules as files for `apply`.
+//! `export`: prints the cluster, or a part of it, as files for `apply`.
 
 use super::selection::{VmWord, with_labels};
 use crate::{
@@ -7,43 +7,50 @@ use crate::{
     context::Context,
     exit::Failure,
 };
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use std::{collections::BTreeSet, str::FromStr};
+use futures::future::join_all;
+use std::{
+    collections::BTreeSet,
+    fs::{self, OpenOptions},
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    str::FromStr,
+};
 use waifud_api::{
-    document::Document,
+    client::ClientError,
+    document::{Document, ForwardDocument},
     exit::Exit,
     filter::Filter,
     firewall::NetRuleSpec,
-    forward::{Forward, ForwardCreate},
-    node::Node,
+    forward::Forward,
+    object::{self, Row},
+    problem::ProblemCode,
+    template::Template,
     vm::Vm,
 };
 use waifud_model::{
     labels::{Label, Labels},
     level,
-    name::{NodeName, TemplateName},
+    name::TemplateName,
     vm::Phase,
 };
-
-/// How many cloud-init documents to request in parallel.
-const AT_ONCE: usize = 8;
 
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl export vm/web-1
   waifuctl export -l app=shop > shop.yaml
-  waifuctl export --all --with-user-data > cluster.yaml
+  waifuctl export --all --with-user-data --dir cluster/
   waifuctl export --all --toml
-  waifuctl export node/n1 template/debian-12")]
+  waifuctl export node/n1 template/debian-12 backup_target/nas")]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["names", "label", "all"]).multiple(false))]
 pub(crate) struct Args {
-    /// VMs ('web-*' for several), nodes and templates to export
-    #[arg(value_name = "vm/NAME|node/NAME|template/NAME", add = complete::exportable())]
+    /// VMs ('web-*' for several), templates, nodes and other settings to export
+    #[arg(value_name = "[KIND/]NAME", add = complete::exportable())]
     names: Vec<Named>,
     /// All VMs with this label; if given several times, a VM must have all of them
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<Label>,
-    /// All VMs, all forwards and rules, all templates that were downloaded from a URL, and all nodes that have labels
+    /// Everything that you may change, except tokens and uploaded templates; also the addresses of the VMs
     #[arg(long)]
     all: bool,
     /// Include user-data and network-config, which may contain secrets; needs the role operator
@@ -52,13 +59,16 @@ pub(crate) struct Args {
     /// Print TOML instead of YAML
     #[arg(long)]
     toml: bool,
+    /// Write one file for each object into this directory
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
 }
 
 /// `vm/web-1`, or the name alone; `node/n1`; `template/debian-12`.
 #[derive(Debug, Clone)]
 enum Named {
     Vm(VmWord),
-    Node(NodeName),
+    Object(&'static Row, String),
     Template(TemplateName),
 }
 
@@ -67,7 +77,7 @@ impl FromStr for Named {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once('/') {
-            Some(("node", name)) => NodeName::new(name).map(Self::Node).map_err(|error| error.to_string()),
+            Some((kind, name)) if let Some(row) = object::find(kind) => Ok(Self::Object(row, name.to_owned())),
             Some(("template", name)) => TemplateName::new(name).map(Self::Template).map_err(|error| error.to_string()),
             Some(("vm", name)) => name.parse().map(Self::Vm),
             _ => text.parse().map(Self::Vm),
@@ -80,9 +90,10 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     let forwards = forwards(context, args, &vms).await?;
     let rules = rules(context, args, &vms).await?;
     let templates = context.value(context.client.templates().await?);
-    let mut documents = Vec::new();
+    let mut documents = objects(context, args).await?;
     if args.all {
         for template in &templates {
+            name_older_versions(context, template);
             match export::template(template) {
                 Some(document) => documents.push(Document::Template(document)),
                 None => context.hint(&format!(
@@ -102,24 +113,31 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
             })?));
         }
     }
-    documents.extend(nodes(context, args).await?.iter().map(|node| Document::Node(export::node(node))));
+
     let level = if vms.is_empty() { level::BASE } else { context.value(context.client.cluster().await?).feature_level };
-    let described = stream::iter(vms).map(|vm| {
-        let templates = &templates;
-        async move {
-            let has_documents = vm.user_data.is_some() || vm.network_config.is_some();
-            let cloud_init = if args.with_user_data && has_documents {
-                Some(context.value(context.client.cloud_init(&vm.name).await?).0)
-            } else {
-                None
-            };
-            let hidden = has_documents && cloud_init.is_none();
-            let mut document = export::vm(&vm, cloud_init, templates, level);
-            document.expires = expiry::life_of(&vm);
-            Ok::<_, Failure>((Document::Vm(Box::new(document)), hidden))
+    let describe = async |vm: &Vm| {
+        let has_documents = vm.user_data.is_some() || vm.network_config.is_some();
+        let cloud_init = if args.with_user_data && has_documents {
+            Some(context.value(context.client.cloud_init(&vm.name).await?).0)
+        } else {
+            None
+        };
+        let hidden = has_documents && cloud_init.is_none();
+        let mut document = export::vm(vm, cloud_init, &templates, level);
+        document.expires = expiry::life_of(vm);
+        if args.all {
+            // The cluster does not record whether a person has chosen it, and others may have noted it in any case.
+            document.address = Some(vm.ip);
+            // An upstream has only its newest image, and the name alone matches every version.
+            let follows = |name: &TemplateName| templates.iter().any(|one| one.name == *name && one.upstream.is_some());
+            let cds = [&mut document.cd, &mut document.drivers_cd].into_iter().flatten().flatten();
+            for image in cds.chain([&mut document.template]).filter(|image| follows(&image.name)) {
+                image.version = None;
+            }
         }
-    });
-    let described: Vec<_> = described.buffered(AT_ONCE).try_collect().await?;
+        Ok::<_, Failure>((Document::Vm(Box::new(document)), hidden))
+    };
+    let described: Vec<_> = join_all(vms.iter().map(describe)).await.into_iter().collect::<Result<_, _>>()?;
     let hidden = described.iter().filter(|(_, hidden)| *hidden).count();
     if hidden > 0 {
         let guests = if hidden == 1 { "one VM".to_owned() } else { format!("{hidden} VMs") };
@@ -128,9 +146,61 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     documents.extend(described.into_iter().map(|(document, _)| document));
     documents.extend(forwards.into_iter().map(Document::Forward));
     documents.extend(rules.into_iter().map(Document::Rule));
-    let text = if args.toml { export::toml(&documents)? } else { export::yaml(&documents)? };
+    if let Some(dir) = &args.dir {
+        return write_files(context, args, dir, &documents);
+    }
+    let text = text(args, &documents)?;
     // With -o json or yaml it is a list of the same documents, which apply accepts too.
     context.out.whole(&documents, |_| text)
+}
+
+fn text(args: &Args, documents: &[Document]) -> Result<String, Failure> {
+    if args.toml { export::toml(documents) } else { export::yaml(documents) }
+}
+
+fn name_older_versions(context: &Context, template: &Template) {
+    let used = template.versions.iter().skip(1).filter(|version| version.vms > 0 && template.upstream.is_none());
+    for version in used {
+        let (name, version) = (&template.name, version.version.short());
+        context.hint(&format!(
+            "version {version} of template {name} is left out, because it is not the newest; VMs use it"
+        ));
+    }
+}
+
+/// Leaves other files alone, but names those that `apply` would read too.
+fn write_files(context: &Context, args: &Args, dir: &Path, documents: &[Document]) -> Result<(), Failure> {
+    let fault = |path: &Path, error: std::io::Error| Failure::Ended {
+        exit: Exit::Failed,
+        message: format!("{}: {error}", path.display()),
+        hint: None,
+    };
+    fs::create_dir_all(dir).map_err(|error| fault(dir, error))?;
+    let mut others: BTreeSet<_> =
+        crate::apply::read::files_in(dir).map_err(|error| fault(dir, error))?.into_iter().collect();
+    for document in documents {
+        let path = dir.join(format!("{}.{}", export::file_stem(document), if args.toml { "toml" } else { "yaml" }));
+        let text = text(args, std::slice::from_ref(document))?;
+        others.remove(&path);
+        if fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
+            continue;
+        }
+        // `apply --exact` would take half a file for the whole truth. It skips names that end like this one.
+        let partial = path.with_added_extension("~");
+        let mode = if args.with_user_data { 0o600 } else { 0o666 };
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&partial);
+        let written =
+            file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&partial, &path));
+        written.map_err(|error| fault(&path, error))?;
+    }
+    context.progress.done(&format!("{} has the export", dir.display()), &format!("{} files", documents.len()));
+    for path in others.iter().filter(|_| args.all) {
+        context.hint(&format!(
+            "{} is no part of it, but apply reads it too; delete it if its object is gone",
+            path.display()
+        ));
+    }
+    Ok(())
 }
 
 async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
@@ -151,7 +221,7 @@ async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
                 }
                 vms.extend(all);
             }
-            Named::Node(_) | Named::Template(_) => {}
+            Named::Object(..) | Named::Template(_) => {}
         }
     }
     let mut seen = BTreeSet::new();
@@ -160,7 +230,7 @@ async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
 }
 
 /// The forwards that name these VMs or the chosen labels, or with `--all` every one.
-async fn forwards(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<ForwardCreate>, Failure> {
+async fn forwards(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<ForwardDocument>, Failure> {
     let all = context.value(context.client.forwards(None).await?);
     let names: BTreeSet<_> = vms.iter().map(|vm| &vm.name).collect();
     let has_labels = |labels: &Labels| !args.label.is_empty() && args.label.iter().all(|label| labels.has(label));
@@ -169,7 +239,10 @@ async fn forwards(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<Forw
             || forward.vm.as_ref().is_some_and(|name| names.contains(name))
             || forward.labels.as_ref().is_some_and(has_labels)
     };
-    Ok(all.iter().filter(is_chosen).map(Forward::request).collect())
+
+    let document =
+        |forward: &Forward| ForwardDocument { forward: forward.request(), exclusive: args.all && forward.at.is_some() };
+    Ok(all.iter().filter(is_chosen).map(document).collect())
 }
 
 /// The rules that close or isolate these VMs, or with `--all` every one.
@@ -179,18 +252,59 @@ async fn rules(context: &Context, args: &Args, vms: &[Vm]) -> Result<Vec<NetRule
     Ok(all.into_iter().map(|listed| listed.rule).filter(|spec| args.all || guards(spec)).collect())
 }
 
-/// The named nodes, or with `--all` those that have labels.
-async fn nodes(context: &Context, args: &Args) -> Result<Vec<Node>, Failure> {
-    if args.all {
-        let mut nodes = context.value(context.client.nodes().await?);
-        nodes.retain(|node| !node.labels.is_empty());
-        return Ok(nodes);
+/// The named objects, or with `--all` those that the caller may change and of which a person has chosen something.
+async fn objects(context: &Context, args: &Args) -> Result<Vec<Document>, Failure> {
+    let mut found = Vec::new();
+    for row in if args.all { allowed_kinds(context).await? } else { Vec::new() } {
+        let all = context.value(context.client.objects(row.info.kind).await?);
+        found.extend(all.into_iter().filter(|object| !row.info.is_blank(&object.spec.0)).map(|object| (row, object)));
     }
-    let mut nodes = Vec::new();
-    for name in &args.names {
-        if let Named::Node(name) = name {
-            nodes.push(context.value(context.client.node(name).await?));
+    for named in &args.names {
+        let Named::Object(row, name) = named else { continue };
+        let (kind, mut all) = (row.info.kind, context.value(context.client.objects(row.info.kind).await?));
+        let names = Vec::from_iter(all.iter().map(|object| object.name.as_str())).join(", ");
+        all.retain(|object| name.is_empty() || object.name == *name);
+        if all.is_empty() {
+            let others = if names.is_empty() { String::new() } else { format!(", only {names}") };
+            let message = format!("there is no {}{others}", format!("{kind} {name}").trim_end());
+            return Err(Failure::Ended { exit: Exit::NotFound, message, hint: None });
         }
+        found.extend(all.into_iter().map(|object| (*row, object)));
     }
-    Ok(nodes)
+    let (mut documents, mut variables) = (Vec::new(), Vec::new());
+    for (row, object) in found {
+        if !args.with_user_data && row.info.documents.iter().any(|field| object.spec.0.contains_key(*field)) {
+            context.hint(&format!(
+                "{} is left out, because it may contain secrets; to include it: --with-user-data",
+                row.info.kind
+            ));
+            continue;
+        }
+        variables.extend(object.secrets.iter().map(|secret| export::variable(row, &object.name, secret)));
+        documents.push(Document::Object(export::object(row, object)));
+    }
+    if !variables.is_empty() {
+        context.hint(&format!("secrets are left out; another cluster needs them in {}", variables.join(", ")));
+    }
+    Ok(documents)
+}
+
+/// Names the kinds that are left out. Everyone gets the nodes, whose labels VMs may need.
+async fn allowed_kinds(context: &Context) -> Result<Vec<&'static Row>, Failure> {
+    let kinds = match context.client.object_kinds().await {
+        Err(ClientError::Problem(problem)) if problem.code == ProblemCode::NoSuchEndpoint => {
+            context
+                .hint("tokens and all settings are left out, because the node that answers is older than this program");
+            return Ok(Vec::new());
+        }
+        answer => context.value(answer?),
+    };
+    let (allowed, others): (Vec<_>, Vec<_>) = kinds.iter().partition(|one| one.may_change || one.kind == "node");
+    let others = Vec::from_iter(others.iter().map(|one| one.kind.as_str())).join(", ");
+    let others = if others.is_empty() { others } else { format!(", and what you may not change: {others}") };
+    context.hint(&format!("left out: tokens, each node's waifud.toml{others}"));
+    for unknown in allowed.iter().filter(|one| object::find(&one.kind).is_none()) {
+        context.hint(&format!("{} is left out, because this program is older than the cluster", unknown.kind));
+    }
+    Ok(allowed.iter().filter_map(|one| object::find(&one.kind)).collect())
 }

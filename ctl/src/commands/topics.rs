@@ -30,7 +30,8 @@ pub(super) fn exit_codes() -> String {
     format!(
         "Exit codes of waifuctl:\n\n{lines}\nResults are printed on stdout, everything else on stderr.\n\
          waifuctl exec and waifuctl run return the exit code of the command, and waifuctl ssh that of ssh.\n\
-         waifuctl doctor returns 1 if it finds a problem, and waifuctl net check if the answer is no.\n"
+         waifuctl doctor returns 1 if it finds a problem, and waifuctl net check if the answer is no.\n\
+         waifuctl apply --check returns 7 if the cluster differs from the files.\n"
     )
 }
 
@@ -59,7 +60,7 @@ means that the value is unknown.
 
 The output of these commands is not in that description; a field with ? may be missing:
 
-  apply:            kind, name, action, outcome, error?, fields?
+  apply:            kind, name, action, outcome, error?, fields?, notes?
   apply --dry-run:  kind, name, action, node?, fields?, why?, notes?
   config list:      key, value
   context list:     name, current, hosts, token_file?, ca_file?, jump?

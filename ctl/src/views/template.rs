@@ -157,6 +157,7 @@ mod tests {
             name: "tiny".parse().unwrap(),
             versions: vec![version(), version()],
             upstream: None,
+            sums: None,
             keep: None,
             manual_refresh: false,
         }];

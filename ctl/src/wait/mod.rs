@@ -16,12 +16,14 @@ mod cloud_init;
 mod exit_codes;
 mod goal;
 mod over_ssh;
+mod task;
 mod verdict;
 
 pub(crate) use cloud_init::{agent_answers, finished as cloud_init_result};
 pub(crate) use exit_codes::{ended, together};
 pub(crate) use goal::Goal;
 pub(crate) use over_ssh::{TimeLimit, cloud_init_done, inside};
+pub(crate) use task::{PROGRESS_AGAIN, with_progress};
 
 use crate::{
     context::Context,
@@ -249,8 +251,10 @@ async fn watch(
                 };
             return Err(Failure::ended(Exit::TimedOut, message, goal.follow(&vm.name)));
         }
+        // The first look is immediate: after a wait for other VMs, `vm` is old.
+        let pause = if looks == 0 { Duration::ZERO } else { backoff(FIRST_PAUSE, LAST_PAUSE, looks) };
         looks += 1;
-        let next_look = (Instant::now() + backoff(FIRST_PAUSE, LAST_PAUSE, looks)).min(deadline);
+        let next_look = (Instant::now() + pause).min(deadline);
         tokio::select! {
             () = tokio::time::sleep_until(next_look) => {}
             // A broken event stream is ignored; polling continues.

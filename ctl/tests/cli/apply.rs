@@ -93,8 +93,8 @@ async fn only_differences_are_changed() {
         ~ vm web-2  on n2
             running  false → true
         2 to change
-        vm web-1 is changed: memory, user_data
         vm web-2 is changed: running
+        vm web-1 is changed: memory, user_data
         vm web-2 is running: 10.77.2.14
     "#]]
     .assert_eq(&format!("{}\n{}{}", ended.code, ended.out.replace('\t', "|"), ended.err));
@@ -272,51 +272,6 @@ pub(crate) fn node(name: &str, labels: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn apply_only_changes_labels_of_nodes() {
-    let cluster = Cluster::default();
-    let fake = cluster.serve();
-    for (name, labels) in
-        [("n1", json!({ "zone": "a", "old": "x" })), ("n2", json!({})), ("n3", json!({ "disk": "ssd" }))]
-    {
-        cluster.kept().nodes.insert(name.to_owned(), node(name, &labels));
-    }
-    let text = "node:\n- {name: n1, labels: {zone: b, disk: ssd}}\n- name: n2\n- {name: n9, labels: {zone: c}}\n";
-    let files = Files::of(&[("nodes.yaml", text)]);
-    let ended = files.apply(&fake, &["--prune", "-l", "disk=ssd"]).await;
-    expect![[r#"
-        8
-        node|n1|change|done
-        node|n2|unchanged|unchanged
-        node|n9|cannot|refused
-        ~ node n1  labels
-            labels.disk  (none) → ssd
-            labels.zone  a → b
-            labels.old   x → (none)
-        = node n2  unchanged
-        ! node n9  cannot be done
-            no node "n9" [no_such_node]
-            a machine must join the cluster itself: waifud join, with a token from waifuctl cluster token create
-        1 to change, 1 unchanged, 1 that cannot be done
-        node n1 is changed: labels.disk, labels.zone, labels.old
-    "#]]
-    .assert_eq(&format!("{}\n{}{}", ended.code, ended.out.replace('\t', "|"), ended.err));
-    assert_eq!(cluster.kept().nodes["n1"]["labels"], json!({ "zone": "b", "disk": "ssd" }));
-    assert_eq!(
-        cluster.kept().nodes["n3"]["labels"],
-        json!({ "disk": "ssd" }),
-        "nodes that are not in a file are not changed"
-    );
-    assert!(fake.asked().iter().all(|asked| !asked.starts_with("DELETE")), "{:?}", fake.asked());
-    for (args, count) in [(&["--all"][..], 2), (&["--all", "--toml"], 2), (&["node/n2", "node/n3"], 2)] {
-        let exported = fake.run(&[&["export"], args].concat()).await;
-        let name = if args.contains(&"--toml") { "a.toml" } else { "a.yaml" };
-        let again = Files::of(&[(name, &exported.out)]).apply(&fake, &[]).await;
-        let last = format!("{count} unchanged");
-        assert_eq!((again.code, again.err.lines().last()), (0, Some(&*last)), "{}\n{}", exported.out, exported.err);
-    }
-}
-
-#[tokio::test]
 async fn file_errors_are_reported_before_any_request() {
     let cluster = Cluster::default();
     let fake = cluster.serve();
@@ -360,17 +315,17 @@ async fn applying_an_export_changes_nothing() {
 }
 
 /// The examples in the documentation, in one language.
-fn examples(language: &str) -> Vec<String> {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/docs/apply.md")).unwrap();
+fn examples(page: &str, language: &str) -> Vec<String> {
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/docs").join(page)).unwrap();
     let fence = format!("```{language}\n");
     page.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap().to_owned()).collect()
 }
 
 #[tokio::test]
 async fn documentation_examples_apply() {
-    let mut all = examples("yaml").into_iter().map(|text| ("a.yaml", text)).collect::<Vec<_>>();
+    let mut all = examples("apply.md", "yaml").into_iter().map(|text| ("a.yaml", text)).collect::<Vec<_>>();
     assert!(all.len() >= 3);
-    all.extend(examples("toml").into_iter().map(|text| ("a.toml", text)));
+    all.extend(examples("apply.md", "toml").into_iter().map(|text| ("a.toml", text)));
     for (name, text) in all {
         let cluster = Cluster::default();
         cluster.kept().nodes = ["n1", "n2"].map(|name| (name.to_owned(), node(name, &json!({})))).into();
@@ -388,10 +343,10 @@ async fn documentation_examples_match_the_schema() {
     let schema: Value = serde_json::from_str(&ended(waifuctl(&["apply", "--schema"])).await.out).unwrap();
     let faults = |document: &Value| crate::schema::faults(&schema, &schema, document, "");
     let mut documents: Vec<Value> = Vec::new();
-    for text in examples("yaml") {
+    for text in [examples("apply.md", "yaml"), examples("whole-cluster.md", "yaml")].concat() {
         documents.extend(serde_saphyr::from_multiple::<Value>(&text).unwrap());
     }
-    documents.extend(examples("toml").iter().map(|text| toml::from_str::<Value>(text).unwrap()));
+    documents.extend(examples("apply.md", "toml").iter().map(|text| toml::from_str::<Value>(text).unwrap()));
     assert!(documents.len() >= 5);
     for document in &documents {
         assert_eq!(faults(document), Vec::<String>::new(), "{document}");
@@ -402,7 +357,8 @@ async fn documentation_examples_match_the_schema() {
         json!({ "kind": "vm", "name": "a", "template": "t", "memory": "lots" }),
         json!({ "kind": "template", "name": "a", "template": "t" }),
         json!({ "name": "a", "template": "t" }),
-        json!({ "kind": "node", "name": "n1", "cordoned": true }),
+        json!({ "kind": "node", "name": "n1", "alive": true }),
+        json!({ "kind": "alerts", "webhook": "https://example.org/secret" }),
         json!({ "kind": "node", "labels": {} }),
         json!({ "machine": [] }),
         json!([{ "kind": "vm", "name": "a", "template": "t", "restart": "sometimes" }]),

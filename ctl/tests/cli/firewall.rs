@@ -136,6 +136,9 @@ async fn list_and_show_have_expiry_and_access() {
 #[tokio::test]
 async fn settings_are_sent_and_warnings_are_printed() {
     let fake = Fake::serve(|line, body| {
+        if line == "GET /api/v1/vms" {
+            return ok(json!([labelled()]));
+        }
         if line.starts_with("GET") {
             return if line.ends_with("db-1") { ok(labelled()) } else { refuse(ProblemCode::NoSuchEndpoint) };
         }

@@ -72,10 +72,12 @@ async fn wide_rule_and_forward_fail_the_run_until_pruned() {
     expect![[r#"
         - forward 2200/tcp                             to db, port 5432, from all: not in any file
         - rule allow app=db 5432/tcp from 0.0.0.0/0    not in any file
+            note: this closes db-1
         = forward 2201/tcp                             unchanged
         = rule allow app=db 5432/tcp from 10.1.0.0/24  unchanged
         = vm db                                        unchanged
         2 to delete, 3 unchanged
+        in no file, and kept: rule allow app=web 80/tcp from 0.0.0.0/0; to see which of them would go: --exact --dry-run
         forward 2200/tcp is deleted
         rule allow app=db 5432/tcp from 0.0.0.0/0 is deleted
     "#]]
@@ -190,6 +192,7 @@ fn with_losses() -> Fake {
         let is_confirmed = serde_json::from_slice::<Value>(body).is_ok_and(|body| body["confirm_losses"] == true);
         match line {
             "GET /api/v1/net/rules" => ok(json!([])),
+            "GET /api/v1/vms" => ok(json!([db])),
             _ if line.starts_with("POST /api/v1/net/rules") => {
                 ok(json!({ "rules": [], "notes": [], "opened": ["db"] }))
             }

@@ -101,7 +101,7 @@ async fn apply_creates_changes_prunes_and_accepts_exports() -> Result<()> {
         fs::write(&path, &exported.stdout)?;
         let (code, _, stderr) = apply(&cluster, 3, text(&path), &[])?;
         let shown = String::from_utf8_lossy(&exported.stdout);
-        assert_eq!((code, stderr.lines().last()), (0, Some("3 unchanged")), "{stderr}\n{shown}");
+        assert_eq!((code, stderr.lines().last()), (0, Some("4 unchanged")), "{stderr}\n{shown}");
     }
 
     // Pruning deletes all VMs with this label except the protected one.

@@ -4,6 +4,7 @@
 
 mod alerts;
 mod apply;
+mod apply_speed;
 mod backups;
 mod browsers;
 mod catalog;
@@ -29,6 +30,7 @@ mod own_certificate;
 mod placement;
 mod plans;
 mod quorum;
+mod rebuilding;
 mod refresh;
 mod released;
 mod rolling;

@@ -1,4 +1,4 @@
-//! The documents of `waifuctl apply` and `waifuctl export`: descriptions of VMs, templates, node labels, forwards and rules.
+//! The documents of `waifuctl apply` and `waifuctl export`: descriptions of VMs, templates, forwards, rules and [objects](crate::object).
 //!
 //! This module has the typed fields of the documents and their JSON Schema. A field that a document omits is not
 //! managed by it: a new VM gets the default, and an existing VM keeps its value. A field that is present is the
@@ -9,7 +9,8 @@ mod describe;
 mod json_schema;
 
 pub use describe::describe_vm;
-pub use json_schema::json_schema;
+pub(crate) use json_schema::Inline;
+pub use json_schema::{json_schema, object_schema};
 
 use crate::{
     firewall::NetRuleSpec,
@@ -38,13 +39,19 @@ pub enum Document {
     Vm(Box<VmDocument>),
     /// A template, from which the disks of VMs are created.
     Template(TemplateDocument),
-    Node(NodeDocument),
-    Forward(ForwardCreate),
+    Forward(ForwardDocument),
     Rule(NetRuleSpec),
+    #[serde(untagged)]
+    Object(ObjectDocument),
 }
 
 /// The values of `kind`. They are also the names of the lists in a file that groups its documents by kind (`[[vm]]`).
-pub const KINDS: [&str; 5] = ["vm", "template", "node", "forward", "rule"];
+pub fn kinds() -> impl Iterator<Item = &'static str> {
+    OWN_KINDS.into_iter().chain(crate::object::KINDS.iter().map(|row| row.info.kind))
+}
+
+/// The kinds that are no [objects](crate::object).
+const OWN_KINDS: [&str; 4] = ["vm", "template", "forward", "rule"];
 
 vm_struct! {
     /// A virtual machine. For a new VM, missing fields have their defaults. An existing VM keeps its values for them.
@@ -207,7 +214,7 @@ impl VmDocument {
 
 with_system! {
     /// A template: an image from a URL, or from a file relative to the document. If the template has no version with the
-    /// same bytes, one is added. Versions are never removed.
+    /// same bytes, one is added.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
     #[serde(deny_unknown_fields)]
     pub struct TemplateDocument {
@@ -228,20 +235,47 @@ with_system! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<String>)]
         pub sha512: Option<Sha512>,
+        /// What it follows in place of one fixed image: `catalog:debian-13`, or a URL. It is refreshed from there.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub upstream: Option<String>,
+        /// The URL of the file of checksums for such a URL. Without this, that must be https.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub sums: Option<String>,
+        /// Unused versions that are older than the newest this many are deleted; 0 keeps all.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub keep: Option<u32>,
+        /// Whether it is only refreshed on request.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub manual_refresh: Option<bool>,
     } described by schema
 }
 
-/// The labels of a node. Documents cannot add or remove nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NodeDocument {
-    /// Its name.
-    #[schema(value_type = String)]
-    pub name: NodeName,
-    /// All its labels.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<BTreeMap<String, String>>)]
-    pub labels: Option<Labels>,
+/// A forward, as `export` writes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ForwardDocument {
+    #[serde(flatten)]
+    pub forward: ForwardCreate,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exclusive: bool,
+}
+
+/// An [object](crate::object), as `export` writes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ObjectDocument {
+    pub kind: &'static str,
+    #[serde(skip)]
+    pub name: String,
+    #[serde(flatten)]
+    pub fields: OrderedFields,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OrderedFields(pub Vec<(String, serde_json::Value)>);
+
+impl Serialize for OrderedFields {
+    fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+        s.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+    }
 }
 
 /// A number of bytes, with or without a unit: `512M`, `1.5G`, `1048576`.

@@ -10,6 +10,7 @@
 
 pub mod agent;
 pub mod backup;
+pub mod batch;
 pub mod ca;
 pub mod catalog;
 #[cfg(feature = "client")]
@@ -34,6 +35,7 @@ pub mod metrics;
 pub mod migration;
 pub mod net;
 pub mod node;
+pub mod object;
 pub mod page;
 pub mod paths;
 pub mod power;

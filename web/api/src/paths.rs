@@ -17,6 +17,8 @@ pub const HEALTHZ: &str = "/healthz";
 pub const READYZ: &str = "/readyz";
 /// `GET` gives OpenMetrics text (query [`MetricsQuery`](crate::metrics::MetricsQuery)).
 pub const METRICS: &str = "/metrics";
+/// `POST` takes a [`Batch`](crate::batch::Batch) and gives a [`BatchAnswer`](crate::batch::BatchAnswer).
+pub const BATCH: &str = "/api/v1/batch";
 /// The OpenAPI document.
 pub const OPENAPI: &str = "/api/v1/openapi.json";
 /// The JSON Schema of the files for `waifuctl apply`.
@@ -295,6 +297,10 @@ pub const BACKUP_TARGET_PRUNE: &str = "/api/v1/backup-targets/{name}/prune";
 pub const NOTIFY: &str = "/api/v1/notify";
 /// `POST` sends a message for a test (204).
 pub const NOTIFY_TEST: &str = "/api/v1/notify/test";
+/// `GET` gives the list of [`ObjectKind`](crate::object::ObjectKind).
+pub const OBJECT_KINDS: &str = "/api/v1/objects";
+/// `GET` gives a list of [`Object`](crate::object::Object); `POST` takes an [`ObjectBatch`](crate::object::ObjectBatch).
+pub const OBJECTS: &str = "/api/v1/objects/{kind}";
 
 /// The path of one backup or backup target, or of an operation on it, such as [`BACKUP_VERIFY`].
 pub fn backup(template: &'static str, id_or_name: impl Display) -> String {
@@ -335,6 +341,10 @@ pub fn net_peer(template: &'static str, name: &PeerName) -> String {
 
 pub fn net_forward(id: waifud_model::ids::ForwardId) -> String {
     filled(NET_FORWARD, id)
+}
+
+pub fn objects(kind: &str) -> String {
+    filled(OBJECTS, kind)
 }
 
 pub fn task(id: TaskId) -> String {

@@ -198,6 +198,8 @@ pub enum ProblemCode {
     NoSuchRule,
     /// There is no such forward.
     NoSuchForward,
+    /// There is no such object, or no such kind.
+    NoSuchObject,
     /// There is no such snapshot.
     NoSuchSnapshot,
     /// There is no such backup, target or file.
@@ -226,7 +228,7 @@ struct Facts {
 
 impl ProblemCode {
     /// All codes that a server of this version sends.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
         Self::Invalid,
         Self::UnsupportedMedia,
         Self::TooLarge,
@@ -268,6 +270,7 @@ impl ProblemCode {
         Self::NoSuchTask,
         Self::NoSuchRule,
         Self::NoSuchForward,
+        Self::NoSuchObject,
         Self::NoSuchSnapshot,
         Self::NoSuchBackup,
         Self::TooManySnapshots,
@@ -321,6 +324,7 @@ impl ProblemCode {
             Self::NoSuchTask => ("no_such_task", 404, Exit::NotFound, "There is no such task"),
             Self::NoSuchRule => ("no_such_rule", 404, Exit::NotFound, "There is no such rule"),
             Self::NoSuchForward => ("no_such_forward", 404, Exit::NotFound, "There is no such forward"),
+            Self::NoSuchObject => ("no_such_object", 404, Exit::NotFound, "There is no such object"),
             Self::NoSuchSnapshot => ("no_such_snapshot", 404, Exit::NotFound, "There is no such snapshot"),
             Self::NoSuchBackup => ("no_such_backup", 404, Exit::NotFound, "There is no such backup, target or file"),
             Self::TooManySnapshots => ("too_many_snapshots", 409, Exit::Conflict, "There would be too many snapshots"),

@@ -27,6 +27,9 @@ pub struct Template {
     /// What it is refreshed from: a URL, or `catalog:` and the name of an entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<String>,
+    /// The file of checksums that belongs to such a URL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sums: Option<String>,
     /// Unused versions that are older than the newest this many are deleted. Without it, all are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1)]

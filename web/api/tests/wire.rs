@@ -148,7 +148,14 @@ fn template_json_is_stable() {
         os: Default::default(),
     };
     check(
-        &Template { name: debian(), versions: vec![version], upstream: None, keep: None, manual_refresh: false },
+        &Template {
+            name: debian(),
+            versions: vec![version],
+            upstream: None,
+            sums: None,
+            keep: None,
+            manual_refresh: false,
+        },
         expect![[r#"
         {
           "name": "debian-12",

@@ -26,22 +26,38 @@ pub(crate) struct Operator(pub(crate) Caller);
 #[derive(Debug, Clone)]
 pub(crate) struct Admin(pub(crate) Caller);
 
-fn extract(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
-    let caller = parts.extensions.get::<Caller>().ok_or(Failure::Unauthenticated)?;
-    if caller.role >= needed { Ok(caller.clone()) } else { Err(Failure::NotAllowed { needed, role: caller.role }) }
+/// What a caller needs, for routes at which that depends on the path.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Access {
+    role: Role,
+    allows_scope: bool,
 }
 
-fn extract_whole(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
-    Some(extract(parts, needed)?)
-        .filter(|caller| caller.scope.is_whole())
-        .ok_or(ControlError::rejected(Reject::VmsOnly).into())
+impl Access {
+    pub(crate) const ANYONE: Self = Self { role: Role::Viewer, allows_scope: true };
+    pub(crate) const VIEWER: Self = Self { role: Role::Viewer, allows_scope: false };
+    pub(crate) const VM_OPERATOR: Self = Self { role: Role::Operator, allows_scope: true };
+    pub(crate) const OPERATOR: Self = Self { role: Role::Operator, allows_scope: false };
+    pub(crate) const ADMIN: Self = Self { role: Role::Admin, allows_scope: true };
+
+    pub(crate) fn check(self, caller: &Caller) -> Result<(), Failure> {
+        if caller.role < self.role {
+            return Err(Failure::NotAllowed { needed: self.role, role: caller.role });
+        }
+        (self.allows_scope || caller.scope.is_whole()).ok_or(ControlError::rejected(Reject::VmsOnly).into())
+    }
+}
+
+fn extract(parts: &Parts, needed: Access) -> Result<Caller, Failure> {
+    let caller = parts.extensions.get::<Caller>().ok_or(Failure::Unauthenticated)?;
+    needed.check(caller).map(|()| caller.clone())
 }
 
 impl<S: Sync> FromRequestParts<S> for WholeViewer {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract_whole(parts, Role::Viewer).map(|_| Self)
+        extract(parts, Access::VIEWER).map(|_| Self)
     }
 }
 
@@ -49,7 +65,7 @@ impl<S: Sync> FromRequestParts<S> for Viewer {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract(parts, Role::Viewer).map(Self)
+        extract(parts, Access::ANYONE).map(Self)
     }
 }
 
@@ -57,7 +73,7 @@ impl<S: Sync> FromRequestParts<S> for VmOperator {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract(parts, Role::Operator).map(Self)
+        extract(parts, Access::VM_OPERATOR).map(Self)
     }
 }
 
@@ -65,7 +81,7 @@ impl<S: Sync> FromRequestParts<S> for Operator {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract_whole(parts, Role::Operator).map(Self)
+        extract(parts, Access::OPERATOR).map(Self)
     }
 }
 
@@ -73,6 +89,6 @@ impl<S: Sync> FromRequestParts<S> for Admin {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract(parts, Role::Admin).map(Self)
+        extract(parts, Access::ADMIN).map(Self)
     }
 }

@@ -17,7 +17,7 @@ use waifud_control::{
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
     command::{Command, Reply, SetCloudDefaults, SetCloudInit},
-    ids::VmId,
+    ids::{Generation, VmId},
     scope::Scope,
     vm::Vm,
 };
@@ -74,16 +74,24 @@ pub(crate) async fn set_defaults(
     settings: wire::CloudDefaults,
     expect: IfMatch,
 ) -> Result<Done<wire::CloudInitSaved>, Failure> {
-    let (user_data, vendor_data) = (settings.user_data.map(|data| data.0), settings.vendor_data.map(|data| data.0));
-    let warnings = documents::of_cluster(user_data.as_ref(), vendor_data.as_ref())?;
-    let set = SetCloudDefaults { user_data, vendor_data, expect: expect.0 };
-    let committed = author.propose(&app.consensus, Command::SetCloudDefaults(Box::new(set))).await?;
+    let (command, warnings) = defaults_command(settings, expect.0)?;
+    let committed = author.propose(&app.consensus, command).await?;
     let done = propose::expect(committed, |reply| match reply {
         Reply::CloudDefaults(defaults) => Some(*defaults),
         _ => None,
     })?;
     let saved = |CloudDefaults { generation, .. }| wire::CloudInitSaved { generation, instance_id: None, warnings };
     Ok(done.map(saved))
+}
+
+/// Also returns the warnings about the documents.
+pub(crate) fn defaults_command(
+    settings: wire::CloudDefaults,
+    expect: Option<Generation>,
+) -> Result<(Command, Vec<String>), Failure> {
+    let (user_data, vendor_data) = (settings.user_data.map(|data| data.0), settings.vendor_data.map(|data| data.0));
+    let warnings = documents::of_cluster(user_data.as_ref(), vendor_data.as_ref())?;
+    Ok((Command::SetCloudDefaults(Box::new(SetCloudDefaults { user_data, vendor_data, expect })), warnings))
 }
 
 fn model(settings: wire::CloudInit) -> CloudInit {

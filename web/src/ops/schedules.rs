@@ -9,7 +9,6 @@ use waifud_consensus::state::{ReadError, View};
 use waifud_control::{
     error::{ControlError, failure_of},
     ports::StorageError,
-    propose::{self, Author, Done},
 };
 use waifud_model::{
     command::Command,
@@ -20,7 +19,7 @@ use waifud_model::{
     scope::Scope,
     storage::{At, CHAINED_SNAPSHOTS_MAX, Interval, Keep, Schedule, ScheduleTarget, StorageCommand, Terms, Times},
     time::Timestamp,
-    vm::Vm,
+    vm::{Phase, Vm},
 };
 
 /// The schedules of the VMs in a scope, and all schedules by label. With their times only if `now` is given.
@@ -36,7 +35,7 @@ pub(crate) fn list(view: &View<'_>, scope: &Scope, now: Option<Timestamp>) -> Re
             ScheduleTarget::Labels(labels) => Some(wire::Schedule { labels, ..shown }),
             ScheduleTarget::Vm(id) => view
                 .vm(id)?
-                .filter(|vm| scope.has(&vm.spec.labels))
+                .filter(|vm| vm.phase == Phase::Live && scope.has(&vm.spec.labels))
                 .map(|vm| wire::Schedule { vm: Some(vm.name), ..shown }),
         });
     }
@@ -62,15 +61,15 @@ pub(crate) async fn vms_of(
     }
 }
 
-pub(crate) async fn set(
+/// The command that sets or ends a schedule, and the schedule after it.
+pub(crate) async fn command(
     app: &App,
-    author: &Author,
     target: ScheduleTarget,
     request: wire::Schedule,
     query: wire::ScheduleQuery,
-) -> Result<Done<wire::Schedule>, Failure> {
-    let all = app.consensus.read(|view| view.all_schedules()).await?;
-    let old = all.snapshots.iter().find(|old| old.target == target);
+) -> Result<(Command, wire::Schedule), Failure> {
+    let key = target.clone();
+    let old = app.consensus.read(move |view| view.schedule(&key)).await?;
     let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: None });
     let (command, shown) = match Timetable::after(app, old, request.terms(), query)? {
         Some(Timetable { every, keep, at, .. }) => {
@@ -80,7 +79,7 @@ pub(crate) async fn set(
         }
         None => (StorageCommand::DeleteSchedule(target), wire::Schedule { next_at: None, ..request }),
     };
-    Ok(propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, |_| Some(shown))?)
+    Ok((Command::Storage(command), shown))
 }
 
 /// A schedule of snapshots or backups, without its VMs.
@@ -134,7 +133,11 @@ fn check(view: &View<'_>, new: Schedule) -> Result<Result<Schedule, Failure>, Re
     all.snapshots.retain(|other| other.target != new.target);
     all.snapshots.push(new.clone());
     let nodes = view.nodes()?;
-    for vm in view.vms_brief()?.iter().map(|brief| &brief.vm).filter(|vm| new.target.includes(vm)) {
+    let vms = match new.target {
+        ScheduleTarget::Vm(id) => Vec::from_iter(view.vm(id)?),
+        ScheduleTarget::Labels(_) => view.vms_brief()?.into_iter().map(|brief| brief.vm).collect(),
+    };
+    for vm in vms.iter().filter(|vm| new.target.includes(vm)) {
         if let Some(keep) =
             all.of_snapshots(vm).map(|rule| rule.keep).filter(|keep| keep.most() > CHAINED_SNAPSHOTS_MAX)
             && let Some(pool) = chained_pool(&nodes, vm)

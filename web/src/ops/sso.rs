@@ -14,6 +14,7 @@ use waifud_api::{
     doctor::{Check, Finding},
     problem::ProblemCode,
     sso::{SsoChanged, SsoMap, SsoUpdate},
+    token::ApiTokenCreate,
 };
 use waifud_control::{
     error::ControlError,
@@ -22,6 +23,7 @@ use waifud_control::{
 use waifud_model::{
     command::Command,
     level,
+    scope::Scope,
     sso::{GroupRule, Provider, Sso, SsoCommand},
     token::ApiToken,
 };
@@ -43,12 +45,17 @@ pub(crate) async fn set(
 ) -> Result<Done<SsoChanged>, Failure> {
     let provider = updated(app.consensus.read(|view| view.sso()).await?.provider, update)?;
     let command = SsoCommand::SetProvider(Some(Box::new(provider.clone())));
-    settings_after(app, author, &command).await?;
+    settings_after(app, &author.scope, vec![command.clone()]).await?;
     let warnings = test(app, &provider).await?;
     Ok(change(app, author, command, dry_run).await?.map(|changed| SsoChanged { warnings, ..changed }))
 }
 
-fn updated(old: Option<Provider>, update: SsoUpdate) -> Result<Provider, Failure> {
+pub(crate) fn is_same_server(issuer: &str, other: &str) -> bool {
+    let server = |issuer: &str| Url::parse(issuer).ok().map(|url| url.origin());
+    server(issuer) == server(other)
+}
+
+pub(crate) fn updated(old: Option<Provider>, update: SsoUpdate) -> Result<Provider, Failure> {
     let trimmed = |text: Option<String>| text.map(|text| text.trim().trim_start_matches('\u{feff}').to_owned());
     let needed = |field, new, old: Option<&String>| {
         trimmed(new).or(old.cloned()).ok_or_else(|| wrong(field, "is needed, because no provider is set yet"))
@@ -56,8 +63,7 @@ fn updated(old: Option<Provider>, update: SsoUpdate) -> Result<Provider, Failure
     let issuer = needed("issuer", update.issuer, old.as_ref().map(|old| &old.issuer))?;
     let client_id = needed("client_id", update.client_id, old.as_ref().map(|old| &old.client_id))?;
     // The secret must not reach another server by mistake.
-    let server = |issuer: &str| Url::parse(issuer).ok().map(|url| url.origin());
-    let kept = old.as_ref().filter(|old| server(&old.issuer) == server(&issuer));
+    let kept = old.as_ref().filter(|old| is_same_server(&old.issuer, &issuer));
     let optional = |new, old: Option<String>| trimmed(new).or(old).filter(|text| !text.is_empty());
     // RFC 6749, appendix A.2.
     if trimmed(update.client_secret.clone()).is_some_and(|text| text.bytes().any(|byte| !(b' '..=b'~').contains(&byte)))
@@ -88,7 +94,7 @@ fn panel_origin(text: &str) -> Result<String, Failure> {
 }
 
 /// Fails if every sign-in would fail. Returns what may prevent some sign-ins.
-async fn test(app: &App, provider: &Provider) -> Result<Vec<String>, Failure> {
+pub(crate) async fn test(app: &App, provider: &Provider) -> Result<Vec<String>, Failure> {
     let connection = &Connection::to(provider).await?;
     let origins = view::sso::origins(app, Some(provider)).await?;
     let browsers: Vec<_> = origins.iter().map(|origin| browser(app, provider, origin, "")).collect();
@@ -113,12 +119,15 @@ pub(crate) async fn map(
     dry_run: bool,
 ) -> Result<Done<SsoChanged>, Failure> {
     let SsoMap { group, position, rights } = request;
+    change(app, author, SsoCommand::Map { rule: Box::new(rule(app, &group, &rights)?), position }, dry_run).await
+}
+
+pub(crate) fn rule(app: &App, group: &str, rights: &ApiTokenCreate) -> Result<GroupRule, Failure> {
     if !rights.description.is_empty() || rights.valid_seconds.is_some() {
         return Err(wrong("rights", "a rule has neither a description nor a validity"));
     }
-    let (scope, limits) = token_change::rights(app, &rights)?;
-    let rule = Box::new(GroupRule { group: group.trim().to_owned(), role: rights.role, scope, limits });
-    change(app, author, SsoCommand::Map { rule, position }, dry_run).await
+    let (scope, limits) = token_change::rights(app, rights)?;
+    Ok(GroupRule { group: group.trim().to_owned(), role: rights.role, scope, limits })
 }
 
 pub(crate) async fn unmap(
@@ -136,9 +145,8 @@ pub(crate) async fn unmap(
     change(app, author, SsoCommand::Unmap(group), dry_run).await
 }
 
-async fn settings_after(app: &App, author: &Author, command: &SsoCommand) -> Result<Sso, Failure> {
-    let command = command.clone();
-    Ok(propose::dry_run(&app.consensus, &author.scope, move |view| view.try_sso(&command)).await?)
+pub(crate) async fn settings_after(app: &App, scope: &Scope, commands: Vec<SsoCommand>) -> Result<Sso, Failure> {
+    Ok(propose::dry_run(&app.consensus, scope, move |view| view.try_sso(&commands)).await?)
 }
 
 pub(crate) async fn change(
@@ -150,13 +158,13 @@ pub(crate) async fn change(
     let (before, mut tokens) = app.consensus.read(|view| Ok((view.sso()?, view.api_tokens()?))).await?;
     let planned = command.clone();
     // A command that will be refused takes nothing.
-    let taken = app.consensus.read(move |view| match view.try_sso(&planned)? {
+    let taken = app.consensus.read(move |view| match view.try_sso(&[planned])? {
         Ok(after) => Ok((view.tokens_taken(&view.sso()?, &after)?, view.level()?)),
         Err(_) => Ok(Default::default()),
     });
     let ((api, join), feature_level) = taken.await?;
     let (after, done) = if dry_run {
-        (settings_after(app, author, &command).await?, Done::unchanged(&app.consensus, ()))
+        (settings_after(app, &author.scope, vec![command]).await?, Done::unchanged(&app.consensus, ()))
     } else {
         let committed = author.propose(&app.consensus, Command::Sso(command)).await?;
         app.consensus.wait_applied(committed.index, waifud_control::LINEARIZE_WITHIN).await;

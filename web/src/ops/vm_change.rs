@@ -342,7 +342,7 @@ async fn resolved(app: &App, scope: &Scope, update: VmUpdate) -> Result<VmChange
     })
 }
 
-pub(super) async fn find(app: &App, scope: &Scope, name: VmRef) -> Result<Result<(Vm, NodeName), Missing>, Failure> {
+pub(crate) async fn find(app: &App, scope: &Scope, name: VmRef) -> Result<Result<(Vm, NodeName), Missing>, Failure> {
     let scope = scope.clone();
     look_up(app, move |view| view::find_vm(view, &scope, &name)).await
 }

@@ -125,6 +125,9 @@ pub(crate) enum Failure {
     },
     #[error("{node} does not answer: {why}")]
     Silent { node: NodeName, why: String },
+    /// Another node has refused.
+    #[error(transparent)]
+    Forwarded(Box<Problem>),
     /// A node cannot leave because of its templates.
     #[error(transparent)]
     TemplateSpread(SpreadError),
@@ -146,6 +149,7 @@ impl Failure {
     pub(crate) fn problem(&self) -> Problem {
         match self {
             Self::Control(error) => error.problem(),
+            Self::Forwarded(problem) => (**problem).clone(),
             Self::Removal { node, silent, error } => removal::describe(node, error, silent),
             Self::Backups(error) => storage::backups(error),
             Self::TemplateSpread(why) => template_spread::describe(why),

@@ -59,7 +59,14 @@ fn needs_host(method: &Method, path: &str) -> bool {
     if method == Method::GET {
         return path.starts_with("/api/v1/backups/");
     }
-    [paths::TEMPLATES, paths::UPLOADS, "/api/v1/backup", paths::CLUSTER_BACKUPS, paths::NOTIFY_TEST]
-        .iter()
-        .any(|start| path.starts_with(start))
+    [
+        paths::TEMPLATES,
+        paths::UPLOADS,
+        "/api/v1/backup",
+        "/api/v1/objects/backup_target",
+        paths::CLUSTER_BACKUPS,
+        paths::NOTIFY_TEST,
+    ]
+    .iter()
+    .any(|start| path.starts_with(start))
 }

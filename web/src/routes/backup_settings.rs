@@ -28,7 +28,7 @@ use waifud_api::{
     },
     snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
 };
-use waifud_control::propose::Done;
+use waifud_control::propose::{self, Done};
 use waifud_model::name::TargetName;
 
 /// List the targets of backups.
@@ -147,8 +147,8 @@ pub(super) async fn set_schedule(
     KeyedJson { key, body }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
     let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
-    let author = caller.author(key);
-    let done = settings::set_schedule(&app, &author, (vms.clone(), target.clone()), body, query).await?;
+    let (command, shown) = settings::schedule_command(&app, (vms.clone(), target.clone()), body, query).await?;
+    let done = propose::expect(caller.author(key).propose(&app.consensus, command).await?, |_| Some(shown))?;
     Ok(with_warning(
         retention::warning(&app, &caller, vms, Kinds::Backups(target)).await,
         changed(StatusCode::OK, done),

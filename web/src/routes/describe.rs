@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 17] = [
+const LIVE: [&str; 18] = [
+    "/api/v1/batch",
     "/api/v1/session/codes/{code}",
     "/api/v1/nodes/{name}/devices",
     "/api/v1/backups/{id}",
@@ -145,7 +146,8 @@ pub(super) fn complete(document: &mut Value) {
     for (path, item) in paths {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
             let Some(operation) = operation.as_object_mut() else { continue };
-            let writes = method != "get" && !IN_GUEST.contains(&path.as_str());
+            // The parts of a batch have keys and conditions of their own.
+            let writes = method != "get" && !IN_GUEST.contains(&path.as_str()) && path != waifud_api::paths::BATCH;
             let given = operation.get("responses").and_then(|all| all.get("200")?.get("content")?.as_object());
             let json = given.is_some_and(|content| content.keys().any(|kind| kind.ends_with("json")));
             let rules = Operation {

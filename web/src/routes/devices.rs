@@ -4,6 +4,7 @@ use super::domains::path_of;
 use crate::{
     app::App,
     auth::roles::Admin,
+    objects::device::{choose, find_host},
     ops::node_change,
     problem::Failure,
     request::{
@@ -11,9 +12,7 @@ use crate::{
         extract::{Pair, Path, Query},
         forward::{WHILE_ALIVE, at_node},
         idempotency::Keyed,
-        lookup::look_up,
     },
-    view,
 };
 use axum::{
     Json,
@@ -32,20 +31,6 @@ use waifud_model::{
     host::HostCommand,
     name::{DeviceName, NodeName},
 };
-
-async fn find_host(app: &App, name: NodeName) -> Result<waifud_model::node::Node, Failure> {
-    let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(ControlError::Missing)?;
-    if node.is_witness() {
-        let detail = format!("{} is a witness, which runs no VMs", node.name);
-        return Err(ControlError::Conflict {
-            code: ProblemCode::Invalid,
-            detail,
-            remedy: "choose another node".to_owned(),
-        }
-        .into());
-    }
-    Ok(node)
-}
 
 /// List the PCI devices, USB devices and disks of a node's machine, and why a VM cannot have some of them.
 #[utoipa::path(get, path = "/api/v1/nodes/{name}/devices", tag = "nodes", operation_id = "scan_devices",
@@ -82,14 +67,9 @@ pub(super) async fn add(
     }
     // The checks need the node's newest names.
     app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
-    let host = find_host(&app, name.clone()).await?.host;
-    let (old, may_replace) = (host.devices.get(&device).cloned(), choice.replace);
-    let source =
-        app.hardware.choose(host, device.clone(), choice).await.map_err(|(code, why)| ControlError::Conflict {
-            code,
-            detail: format!("{name} cannot give that to a VM: {why}"),
-            remedy: format!("waifuctl device scan {name}"),
-        })?;
+    let may_replace = choice.replace;
+    let (node, source) = choose(&app, &device, choice).await?;
+    let old = node.host.devices.get(&device).cloned();
     if let Some(old) = old.filter(|old| *old != source && !may_replace) {
         let detail = format!("{name} has a device {device} already: {old}");
         let remedy = "choose another name, or put this one in its place with --replace".to_owned();

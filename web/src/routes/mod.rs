@@ -6,6 +6,7 @@
 mod agent;
 mod backup_settings;
 mod backups;
+mod batch;
 mod catalog;
 mod cloud_init;
 mod cluster;
@@ -26,6 +27,7 @@ mod imports;
 mod migration;
 mod net;
 mod nodes;
+mod objects;
 mod openapi;
 pub(crate) mod panel;
 mod power;
@@ -135,6 +137,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .layer(from_fn(conditional::layer))
         .routes(routes!(session::show, session::sign_in, session::sign_out))
         .routes(routes!(sign_in::show_code, sign_in::approve, sign_in::refuse))
+        .routes(routes!(batch::send))
         .routes(routes!(usage::show))
         .routes(routes!(usage::of_node))
         .routes(routes!(backup_settings::sheet))
@@ -153,6 +156,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(templates::from_catalog))
         .routes(routes!(templates::refresh))
         .routes(routes!(sso::show, sso::set, sso::unset))
+        .routes(routes!(objects::kinds))
+        .routes(routes!(objects::list, objects::change))
+        .routes(routes!(objects::show, objects::put, objects::delete))
         .routes(routes!(uploads::plan))
         .routes(routes!(uploads::import))
         .routes(routes!(backup_settings::set_target, backup_settings::remove_target))
@@ -225,7 +231,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
 
 /// The whole router: the API, its description, and the panel for all other paths.
 pub(crate) fn router(app: App, files: panel::Panel) -> Router {
-    Router::from(api(&app))
+    let router = Router::from(api(&app))
         .route(paths::OPENAPI, axum::routing::get(openapi::serve))
         .layer((
             from_fn_with_state(app.clone(), witness::layer),
@@ -234,5 +240,6 @@ pub(crate) fn router(app: App, files: panel::Panel) -> Router {
         ))
         .fallback(async move |method, uri, headers| panel::serve(files, &method, &uri, &headers))
         .layer(from_fn_with_state(app.clone(), layers::observed))
-        .with_state(app)
+        .with_state(app);
+    batch::within(router)
 }

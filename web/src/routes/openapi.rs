@@ -28,6 +28,7 @@ use waifud_control::error::ControlError;
         (name = "backups", description = "Backups, their targets and their schedules"),
         (name = "nodes", description = "The machines that run the VMs"),
         (name = "cluster", description = "The cluster as a whole"),
+        (name = "objects", description = "Settings of every kind, as `waifuctl apply` has them"),
         (name = "net", description = "Subnets, the mesh between the nodes, and outside machines that may reach the \
                                       guests"),
         (name = "tokens", description = "API tokens"),

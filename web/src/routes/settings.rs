@@ -4,6 +4,7 @@ use crate::{
     app::App,
     auth::roles::{Admin, Viewer},
     caller::Caller,
+    objects::settings,
     ops::{answer::changed, windows::spell_zone},
     problem::Failure,
     request::{extract::Path, idempotency::KeyedJson},
@@ -16,12 +17,6 @@ use waifud_control::{error::ControlError, propose::Done};
 use waifud_model::{
     cluster_settings::SettingsChange, command::Command, host::HostCommand, ids::NodeId, name::NodeName,
 };
-
-async fn read(app: &App) -> Result<ClusterSettings, Failure> {
-    let settings = app.consensus.read(|view| view.settings()).await?;
-    let time_zone = if settings.time_zone.is_none() { "UTC".parse().unwrap_or_default() } else { settings.time_zone };
-    Ok(ClusterSettings { time_zone, overcommit: settings.overcommit.into() })
-}
 
 async fn change(
     app: &App,
@@ -41,7 +36,7 @@ async fn change(
 #[utoipa::path(get, path = "/api/v1/cluster/settings", tag = "cluster", operation_id = "show_cluster_settings",
     responses((status = 200, body = ClusterSettings)))]
 pub(super) async fn show(_: Viewer, State(app): State<App>) -> Result<Json<ClusterSettings>, Failure> {
-    read(&app).await.map(Json)
+    settings::of_cluster(&app).await.map(Json)
 }
 
 /// Change the cluster's time zone, or how all its nodes promise more than they have.
@@ -53,7 +48,7 @@ pub(super) async fn of_cluster(
     request: KeyedJson<SettingsUpdate>,
 ) -> Result<Response, Failure> {
     let done = change(&app, &caller, None, request).await?;
-    let settings = read(&app).await?;
+    let settings = settings::of_cluster(&app).await?;
     Ok(changed(StatusCode::OK, done.map(|_| settings)))
 }
 

@@ -32,7 +32,7 @@ use waifud_api::{
     vm::Vm,
     vm_change::DryRunQuery,
 };
-use waifud_control::error::failure_of;
+use waifud_control::{error::failure_of, propose};
 use waifud_model::name::{SnapshotName, TemplateName};
 
 /// Ceph may have to read every object of an image to measure it. The list is useful without the sizes too.
@@ -228,7 +228,8 @@ pub(super) async fn set_schedule(
     KeyedJson { key, body }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
     let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
-    let done = schedules::set(&app, &caller.author(key), vms.clone(), body, query).await?;
+    let (command, shown) = schedules::command(&app, vms.clone(), body, query).await?;
+    let done = propose::expect(caller.author(key).propose(&app.consensus, command).await?, |_| Some(shown))?;
     Ok(with_warning(
         retention::warning(&app, &caller, Some(vms), Kinds::Snapshots).await,
         changed(StatusCode::OK, done),

@@ -14,7 +14,7 @@ use waifud_consensus::{
 use waifud_model::digest::Blake3;
 
 #[derive(Clone)]
-pub(super) struct DigestKey([u8; 32]);
+pub(crate) struct DigestKey([u8; 32]);
 
 impl std::fmt::Debug for DigestKey {
     /// Leaves out the key.
@@ -26,9 +26,13 @@ impl std::fmt::Debug for DigestKey {
 impl DigestKey {
     /// Derives the key from that of the nodes' CA, which all nodes have and no client can read. If the CA is replaced,
     /// the digests change.
-    pub(super) fn read(view: &View<'_>) -> Result<Self, ReadError> {
+    pub(crate) fn read(view: &View<'_>) -> Result<Self, ReadError> {
         let secret = view.cluster()?.map(|cluster| cluster.ca_key).unwrap_or_default();
         Ok(Self(blake3::derive_key("waifud 2025 document digests for viewers", &secret)))
+    }
+
+    pub(crate) fn digest(&self, secret: &[u8]) -> Blake3 {
+        Blake3(*blake3::keyed_hash(&self.0, secret).as_bytes())
     }
 
     /// Replaces the digests of the VM's documents.

@@ -59,7 +59,7 @@ pub(crate) async fn wire(app: &App, sso: &Sso, tokens: &[ApiToken]) -> Result<wi
 }
 
 /// Shown as those of a token with the same rights.
-fn rights(rule: &GroupRule) -> ApiTokenCreate {
+pub(crate) fn rights(rule: &GroupRule) -> ApiTokenCreate {
     let token = ApiToken {
         id: TokenId::from_random(0),
         description: String::new(),

@@ -57,9 +57,12 @@ async fn unauthenticated_requests_reach_only_public_endpoints() {
 async fn roles_limit_every_operation() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    for (method, path) in operations(&cluster).await {
+    // The contract of objects has the roles of each kind.
+    for (method, path) in operations(&cluster).await.into_iter().filter(|(_, path)| !path.contains("/objects/")) {
         // Every caller may sign its own browsers in and out.
         let reads = method == Method::GET || path.starts_with("/api/v1/session");
+        // The parts of a batch are checked one by one.
+        let reads = reads || path == "/api/v1/batch";
         // Domains name paths of their host, and the address of a webhook may contain a key.
         let secrets = [
             "tokens",

@@ -39,9 +39,10 @@ fn filled(path: &str) -> String {
         Some("vms" | "history") => "web-1",
         Some("templates") => "tiny",
         Some("nodes") => "n1",
-        Some("net") => "laptop",
+        Some("net" | "objects") => "laptop",
         _ => "",
     };
+    let path = path.replace("objects/{kind}", "objects/peer");
     let filled =
         path.replace("{name}", name).replace("{kind}", "vm").replace("{snapshot}", "good").replace("{disk}", "a");
     assert!(!filled.contains('{') && !filled.contains("//"), "this test has no object for {path}");
@@ -158,7 +159,11 @@ async fn stale_if_match_is_rejected_by_every_operation() {
     for (path, method, _) in operations {
         let path = filled(&path);
         // VMs and cloud-init documents have a generation as their ETag, all other objects a digest.
-        let body = if path.ends_with("/rename") { r#"{"name":"web-2"}"# } else { "{}" };
+        let body = match path.rsplit('/').next() {
+            Some("rename") => r#"{"name":"web-2"}"#,
+            Some("laptop") => r#"{"name":"laptop","key":"CCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCA="}"#,
+            _ => "{}",
+        };
         let stale = ["/vms/", "/cloud-init"].iter().any(|generations| path.contains(generations));
         let tag = if stale { "\"99\"" } else { "\"r0000000000000000\"" };
         let refused = with(node, json(method.clone(), &path, body), "if-match", tag).await;

@@ -4,6 +4,7 @@
 mod access;
 mod across;
 mod agent;
+mod batch;
 mod cloud_init;
 mod cluster;
 mod conditional;
@@ -26,6 +27,7 @@ mod merge_patches;
 mod metrics;
 mod net;
 mod nodes;
+mod objects;
 mod openapi;
 mod pages;
 mod panel;

@@ -25,6 +25,8 @@ enum Rule {
     Lists,
     /// The body describes or names a VM, which must be in the scope.
     InBody,
+    /// The contract of objects checks it for each kind.
+    ByKind,
     /// Concerns only the caller's own token.
     Own,
     /// Returns data that every caller may read.
@@ -35,7 +37,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 179] = [
+const OPERATIONS: [(&str, &str, Rule); 186] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -78,6 +80,7 @@ const OPERATIONS: [(&str, &str, Rule); 179] = [
     ("put", "/api/v1/snapshot-schedules", Rule::InBody),
     ("post", "/api/v1/snapshot-schedules/now", Rule::InBody),
     ("post", "/api/v1/vms", Rule::InBody),
+    ("post", "/api/v1/batch", Rule::InBody),
     ("post", "/api/v1/templates/{name}/from-vm", Rule::Forbidden),
     ("post", "/api/v1/imports", Rule::Forbidden),
     ("post", "/api/v1/imports/uploads", Rule::Forbidden),
@@ -213,6 +216,12 @@ const OPERATIONS: [(&str, &str, Rule); 179] = [
     ("get", "/api/v1/tokens", Rule::Forbidden),
     ("post", "/api/v1/tokens", Rule::Forbidden),
     ("delete", "/api/v1/tokens/{id}", Rule::Forbidden),
+    ("get", "/api/v1/objects", Rule::Readable),
+    ("get", "/api/v1/objects/{kind}", Rule::ByKind),
+    ("post", "/api/v1/objects/{kind}", Rule::ByKind),
+    ("get", "/api/v1/objects/{kind}/{name}", Rule::ByKind),
+    ("put", "/api/v1/objects/{kind}/{name}", Rule::ByKind),
+    ("delete", "/api/v1/objects/{kind}/{name}", Rule::ByKind),
     ("get", "/api/v1/audit", Rule::Forbidden),
     ("get", "/api/v1/openapi.json", Rule::Readable),
 ];
@@ -352,7 +361,7 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
                 assert_eq!(status, StatusCode::NOT_FOUND)
             }
             Rule::Readable | Rule::Lists => assert_eq!(status, StatusCode::OK, "{method} {path}"),
-            Rule::Vm(_) | Rule::InBody | Rule::Own => {}
+            Rule::Vm(_) | Rule::InBody | Rule::ByKind | Rule::Own => {}
         }
     }
     expect![[r#"

@@ -1,6 +1,6 @@
 //! Single sign-on with a provider that misbehaves, and the codes by which programs log in.
 
-mod provider;
+pub(crate) mod provider;
 
 use crate::{
     fixture::{Answer, Cluster, Node, json},

@@ -23,7 +23,7 @@ pub(in crate::state) fn may_remove(view: View<'_>, name: &PeerName) -> Result<Ne
 }
 
 /// Refuses a key that a peer or a node has. Two endpoints with the same key would receive each other's packets.
-pub(super) fn key_is_free(view: View<'_>, key: MeshKey) -> Result<(), RuleError> {
+pub(in crate::state) fn key_is_free(view: View<'_>, key: MeshKey) -> Result<(), RuleError> {
     let taken = |holder| Err(RuleError::Reject(Reject::PeerTaken { what: "key".to_owned(), holder }));
     if let Some(peer) = view.net_peers()?.iter().find(|peer| peer.key == key) {
         return taken(format!("peer {}", peer.name));

@@ -13,6 +13,7 @@ use waifud_model::{
     digest::Sha256,
     ids::VmId,
     name::TargetName,
+    storage::ScheduleTarget,
     vm::{Mac, Vm},
 };
 
@@ -33,6 +34,14 @@ impl View<'_> {
     /// The schedules of backups, sorted by target.
     pub fn backup_schedules(&self) -> Result<Vec<BackupSchedule>, ReadError> {
         named::all(*self)
+    }
+
+    pub fn backup_schedule(
+        &self,
+        target: &TargetName,
+        vms: Option<&ScheduleTarget>,
+    ) -> Result<Option<BackupSchedule>, ReadError> {
+        named::one(*self, &backup::schedule_name(target, vms))
     }
 
     /// The last attempts that failed, sorted by target.

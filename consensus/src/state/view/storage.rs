@@ -30,6 +30,10 @@ impl View<'_> {
         named::all(*self)
     }
 
+    pub fn schedule(&self, target: &storage::ScheduleTarget) -> Result<Option<Schedule>, ReadError> {
+        named::one(*self, &target.to_string())
+    }
+
     /// The detached disks of deleted VMs.
     pub fn orphans(&self) -> Result<Vec<Orphans>, ReadError> {
         named::all(*self)

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    apply::{compare, compare::Difference, read},
-    views::{node::tests::node as sample_node, vm::tests::vm as sample},
+    apply::{compare, compare::Difference, defaults, read},
+    views::vm::tests::vm as sample,
 };
 use expect_test::expect;
 use proptest::prelude::*;
@@ -113,21 +113,25 @@ proptest! {
             let back = read_back(&text, ending).vms.remove(0).document;
             prop_assert_eq!(&back, &document, "{}", text);
             prop_assert_eq!(compare::compare(&back, &it), Difference::default(), "{}", text);
+            let exact = defaults::filled(&back, &it, false).unwrap();
+            prop_assert_eq!(compare::compare(&exact, &it), Difference::default(), "{}", text);
         }
     }
 
     #[test]
     fn exported_node_applies_without_changes(labels in any_labels()) {
-        let mut it = sample_node();
-        it.labels = labels;
-        let documents = [Document::Node(node(&it))];
+        let documents = [node(&labels)];
         for (text, ending) in [(yaml(&documents).unwrap(), "yaml"), (toml(&documents).unwrap(), "toml")] {
-            let back = read_back(&text, ending).nodes.remove(0).document;
-            prop_assert_eq!(&back, &node(&it), "{}", text);
-            let (fields, patch) = compare::labels(&back.labels.unwrap(), &it.labels);
-            prop_assert!(fields.is_empty() && patch.is_empty(), "{}", text);
+            let back = read_back(&text, ending).objects.remove(0).spec;
+            prop_assert_eq!(json!(back), json!({ "name": "n1", "labels": labels }), "{}", text);
         }
     }
+}
+
+fn node(labels: &Labels) -> Document {
+    let spec = json!({ "name": "n1", "labels": labels });
+    let found = json!({ "name": "n1", "revision": "", "spec": spec, "secrets": [], "status": {} });
+    Document::Object(object(waifud_api::object::find("node").unwrap(), serde_json::from_value(found).unwrap()))
 }
 
 fn known(template: &TemplateRef) -> Template {
@@ -155,11 +159,10 @@ fn export_as_yaml_and_toml() {
     iso.name = "iso".parse().unwrap();
     iso.versions[0].version = Blake3::of(b"newer");
     let templates = [known(&it.template), iso];
-    let mut n1 = sample_node();
-    n1.labels = BTreeMap::from([("zone".to_owned(), "a".to_owned())]).try_into().unwrap();
+    let labels = BTreeMap::from([("zone".to_owned(), "a".to_owned())]).try_into().unwrap();
     let documents = [
         Document::Template(template(&templates[0]).unwrap()),
-        Document::Node(node(&n1)),
+        node(&labels),
         Document::Vm(Box::new(vm(&it, Some(cloud_init), &templates, level::BASE))),
     ];
     expect![[r#"

@@ -2,7 +2,7 @@
 //! rest again.
 
 use super::{
-    Origin, WantedForward, WantedNode, WantedTemplate, WantedVm,
+    Origin, WantedForward, WantedObject, WantedTemplate, WantedVm,
     mend::{Mended, clear_nulls, forward_as_text, mend, rule_as_text, settings_as_text, variants},
     tree::{Fault, Path, Tree},
 };
@@ -19,9 +19,10 @@ use std::{
     path::{Path as FilePath, PathBuf},
 };
 use waifud_api::{
-    document::{KINDS, NodeDocument, TemplateDocument, VmDocument},
+    document::{self, TemplateDocument, VmDocument},
     firewall::NetRuleSpec,
     forward::ForwardCreate,
+    object,
     user_data::UserDataIn,
 };
 use waifud_model::{checksum::Checksum, cloud_init::ssh_keys::has_private_key, firewall::Rule};
@@ -29,7 +30,7 @@ use waifud_model::{checksum::Checksum, cloud_init::ssh_keys::has_private_key, fi
 pub(super) enum Described {
     Vm(Box<WantedVm>),
     Template(WantedTemplate),
-    Node(WantedNode),
+    Object(WantedObject),
     Forward(WantedForward),
     Rule(Rule),
 }
@@ -72,15 +73,17 @@ pub(super) fn document(
             let checksums = ["sha256", "sha512"].map(|field| reader.take_checksum(&mut tree, field));
             reader.typed(&mut tree).and_then(|document| reader.template(document, checksums, &tree))
         }
-        "node" => reader.typed(&mut tree).map(|document| reader.node(document)),
+
         "forward" | "rule" if tree.value["ports"].is_array() => {
             return Err(reader.only(line, "ports: write one document for each port or range".to_owned()));
         }
         "forward" => {
             forward_as_text(&mut tree);
-            reader.typed(&mut tree).map(|document| reader.forward(document))
+            let is_exclusive = reader.take_exclusive(&mut tree);
+            reader.typed(&mut tree).map(|document| reader.forward(document, is_exclusive))
         }
         "rule" => reader.rule(&mut tree),
+        other if let Some(row) = object::find(other) => reader.object(row, &mut tree).map(Described::Object),
         other => {
             let line = tree.line(&["kind".to_owned()]).unwrap_or(line);
             return Err(reader.only(line, format!("kind: {other:?} is unknown; use {kinds}")));
@@ -89,13 +92,11 @@ pub(super) fn document(
     described.filter(|_| reader.faults.is_empty()).ok_or(reader.faults)
 }
 
-/// `vm, template, node, forward or rule`.
 fn kinds() -> String {
-    let [others @ .., last] = KINDS;
-    format!("{} or {last}", others.join(", "))
+    format!("one of {}", Vec::from_iter(document::kinds()).join(", "))
 }
 
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     file: &'a str,
     dir: &'a FilePath,
     line: usize,
@@ -103,7 +104,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn fault(&mut self, line: usize, what: impl Into<String>) {
+    pub(super) fn fault(&mut self, line: usize, what: impl Into<String>) {
         self.faults.push(Fault { file: self.file.to_owned(), line: Some(line), what: what.into() });
     }
 
@@ -114,10 +115,18 @@ impl Reader<'_> {
 
     /// Returns none if the document cannot be parsed; the reasons are in `faults`.
     fn typed<T: DeserializeOwned>(&mut self, tree: &mut Tree) -> Option<T> {
+        self.typed_by(tree, |value| serde_path_to_error::deserialize(value))
+    }
+
+    pub(super) fn typed_by<T>(
+        &mut self,
+        tree: &mut Tree,
+        read: fn(&Value) -> Result<T, serde_path_to_error::Error<serde_json::Error>>,
+    ) -> Option<T> {
         // One message for each value is enough, and a required field that was removed for its value is not missing.
         let mut reported = BTreeSet::<Path>::new();
         loop {
-            let error = match serde_path_to_error::deserialize::<_, T>(&tree.value) {
+            let error = match read(&tree.value) {
                 Ok(document) => return Some(document),
                 Err(error) => error,
             };
@@ -212,8 +221,7 @@ impl Reader<'_> {
                 Err(failure) => self.fault(lines[4], format!("ssh_key_files: {failure}")),
             }
         }
-        let origin = Origin { file: self.file.to_owned(), line: self.line };
-        Some(Described::Vm(Box::new(WantedVm { origin, document, sources })))
+        Some(Described::Vm(Box::new(WantedVm { origin: self.origin(), document, sources })))
     }
 
     /// Reads user-data or network-config, from a file or from the document itself.
@@ -243,7 +251,7 @@ impl Reader<'_> {
     }
 
     /// The path of a file that a document names, relative to the document.
-    fn beside(&self, file: &str) -> PathBuf {
+    pub(super) fn beside(&self, file: &str) -> PathBuf {
         // `-` alone would mean stdin.
         if file == "-" { self.dir.join("./-") } else { self.dir.join(file) }
     }
@@ -255,14 +263,24 @@ impl Reader<'_> {
         tree: &Tree,
     ) -> Option<Described> {
         let at = |field: &str| tree.line(&[field.to_owned()]).unwrap_or(self.line);
-        let (url_at, file_at) = (at("url"), at("file"));
+        let [url_at, file_at, upstream_at] = ["url", "file", "upstream"].map(at);
         if sha256.is_some() && sha512.is_some() {
             self.fault(at("sha512"), "sha512: cannot be used together with sha256");
         }
         let checksum = sha256.or(sha512);
         let has_checksum = checksum.is_some() || self.faults.iter().any(|fault| fault.what.starts_with("sha"));
         let system = document.system();
+        let (keep, manual_refresh) = (document.keep, document.manual_refresh);
         let source = match (document.url, document.file, has_checksum) {
+            (url, file, _) if let Some(upstream) = document.upstream => {
+                let is_alone = url.is_none() && file.is_none() && !has_checksum;
+                let source = upstream_source(upstream, document.sums, is_alone);
+                source.map_err(|why| self.fault(upstream_at, format!("upstream: {why}"))).ok()?
+            }
+            _ if document.sums.is_some() => {
+                self.fault(self.line, "sums: it needs upstream in place of url");
+                return None;
+            }
             (Some(_), Some(_), _) => {
                 self.fault(file_at, "file: cannot be used together with url");
                 return None;
@@ -272,7 +290,7 @@ impl Reader<'_> {
                 return None;
             }
             (None, None, _) => {
-                self.fault(self.line, "url (with sha256 or sha512) or file is missing");
+                self.fault(self.line, "url (with sha256 or sha512), upstream or file is missing");
                 return None;
             }
             (Some(url), None, true) => Source::Url { url, sums: None },
@@ -283,22 +301,24 @@ impl Reader<'_> {
         {
             self.fault(file_at, format!("file: {}: {error}", path.display()));
         }
-        let origin = Origin { file: self.file.to_owned(), line: self.line };
+        let image = Image { source, checksum, system };
         Some(Described::Template(WantedTemplate {
-            origin,
+            origin: self.origin(),
             name: document.name,
-            image: Image { source, checksum, system },
+            image,
+            keep,
+            manual_refresh,
         }))
     }
 
-    fn forward(&mut self, document: ForwardCreate) -> Described {
+    fn forward(&mut self, document: ForwardCreate, is_exclusive: bool) -> Described {
         if [document.vm.is_some(), document.labels.is_some(), document.cluster].iter().filter(|is| **is).count() != 1 {
             self.fault(self.line, "a forward needs one of vm, labels and cluster: true");
         }
         if document.ports.is_none() && document.at.is_none() && self.faults.is_empty() {
             self.fault(self.line, "ports or at is missing");
         }
-        Described::Forward(WantedForward { origin: Origin { file: self.file.to_owned(), line: self.line }, document })
+        Described::Forward(WantedForward { origin: self.origin(), document, is_exclusive })
     }
 
     fn rule(&mut self, tree: &mut Tree) -> Option<Described> {
@@ -307,9 +327,17 @@ impl Reader<'_> {
         document.rule().map(Described::Rule).map_err(|why| self.fault(self.line, why)).ok()
     }
 
-    fn node(&self, document: NodeDocument) -> Described {
-        let origin = Origin { file: self.file.to_owned(), line: self.line };
-        Described::Node(WantedNode { origin, document })
+    pub(super) fn origin(&self) -> Origin {
+        Origin { file: self.file.to_owned(), line: self.line }
+    }
+}
+
+fn upstream_source(upstream: String, sums: Option<String>, is_alone: bool) -> Result<Source, String> {
+    match upstream.strip_prefix("catalog:") {
+        _ if !is_alone => Err("cannot be used together with url, file or a checksum".to_owned()),
+        Some(_) if sums.is_some() => Err("an entry of the catalog has its own sums".to_owned()),
+        Some(entry) => entry.trim().parse().map(Source::Catalog).map_err(|error| format!("{error}")),
+        None => Ok(Source::Url { url: upstream, sums }),
     }
 }
 

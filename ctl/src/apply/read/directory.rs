@@ -8,7 +8,7 @@ use std::{
     io::{self, Read as _},
     path::{Path, PathBuf},
 };
-use waifud_api::document::KINDS;
+use waifud_api::document::kinds;
 use waifud_common::text::{decode_lossy, unix_lines};
 
 /// The extensions of files with documents, in any case.
@@ -78,8 +78,8 @@ fn within(path: &Path, depth: usize) -> bool {
 
 /// Whether a line says which kind of object is described: `kind: vm`, `"kind": "vm"`, `vm:`, `[[vm]]`.
 fn names_a_kind(line: &str) -> bool {
-    let words: String = line.chars().filter(|c| c.is_ascii_alphanumeric() || *c == ':').collect();
-    KINDS.iter().any(|kind| {
+    let words: String = line.chars().filter(|c| c.is_ascii_alphanumeric() || [':', '_'].contains(c)).collect();
+    kinds().any(|kind| {
         let is_list = [format!("{kind}:"), format!("[[{kind}]]")].iter().any(|head| line.trim_end() == head);
         is_list || words.contains(&format!("kind:{kind}"))
     })

@@ -9,6 +9,7 @@
 mod decode;
 mod directory;
 mod mend;
+mod object;
 mod toml;
 mod tree;
 mod yaml;
@@ -16,17 +17,19 @@ mod yaml;
 pub(crate) use directory::looks_like_document;
 pub(crate) use tree::Fault;
 
+use super::plan::Object;
 use crate::{documents::Sources, image::Image};
 use decode::Described;
 use directory::Listed;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 use tree::Tree;
 use waifud_api::{
-    document::{KINDS, NodeDocument, VmDocument},
+    document::{VmDocument, kinds},
     forward::ForwardCreate,
+    object::{ObjectSpec, Row},
 };
 use waifud_common::{files::read_input, text};
 use waifud_model::{firewall::Rule, name::TemplateName};
@@ -61,38 +64,61 @@ pub(crate) struct WantedTemplate {
     pub(crate) origin: Origin,
     pub(crate) name: TemplateName,
     pub(crate) image: Image,
+    pub(crate) keep: Option<u32>,
+    pub(crate) manual_refresh: Option<bool>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WantedNode {
+#[derive(Debug, Clone)]
+pub(crate) struct WantedObject {
     pub(crate) origin: Origin,
-    pub(crate) document: NodeDocument,
+    pub(crate) row: &'static Row,
+    /// The cluster may spell it in another way.
+    pub(crate) name: String,
+    /// With the secrets that were found.
+    pub(crate) spec: ObjectSpec,
+    /// The other secrets that it refers to, each with the reason.
+    pub(crate) missing: Vec<(&'static str, String)>,
+    /// Whether it may belong to another cluster.
+    pub(crate) is_exclusive: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WantedForward {
     pub(crate) origin: Origin,
     pub(crate) document: ForwardCreate,
+    /// Whether its floating address may belong to another cluster.
+    pub(crate) is_exclusive: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Wanted {
     pub(crate) templates: Vec<WantedTemplate>,
     pub(crate) vms: Vec<WantedVm>,
-    pub(crate) nodes: Vec<WantedNode>,
+    pub(crate) objects: Vec<WantedObject>,
     pub(crate) forwards: Vec<WantedForward>,
     pub(crate) rules: Vec<Rule>,
+    /// The kinds that have a document, or an empty list.
+    pub(crate) mentioned: BTreeSet<&'static str>,
     /// Files and directories in the given directories that were not read.
     pub(crate) skipped: Vec<PathBuf>,
 }
 
 impl Wanted {
-    const fn is_empty(&self) -> bool {
-        self.templates.is_empty()
-            && self.vms.is_empty()
-            && self.nodes.is_empty()
-            && self.forwards.is_empty()
-            && self.rules.is_empty()
+    fn add(&mut self, described: Described) {
+        self.mentioned.insert(match &described {
+            Described::Vm(_) => "vm",
+            Described::Template(_) => "template",
+            Described::Forward(_) => "forward",
+            Described::Rule(_) => "rule",
+            Described::Object(object) => object.row.info.kind,
+        });
+        match described {
+            Described::Vm(vm) => self.vms.push(*vm),
+            Described::Template(template) => self.templates.push(template),
+            Described::Forward(forward) => self.forwards.push(forward),
+            Described::Rule(rule) => self.rules.push(rule),
+            Described::Object(object) => self.objects.push(object),
+        }
     }
 }
 
@@ -110,7 +136,7 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<Wanted, Vec<Fault>> {
     }
     twice(&wanted, &mut faults);
     if faults.is_empty() {
-        if wanted.is_empty() {
+        if wanted.mentioned.is_empty() {
             let file = paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ");
             return Err(vec![Fault { file, line: None, what: "it contains no documents".to_owned() }]);
         }
@@ -126,6 +152,11 @@ pub(crate) fn value(kind: &str, value: serde_json::Value) -> Result<Wanted, Vec<
     let tree = Tree { value: serde_json::json!({ kind: [value] }), lines: BTreeMap::new(), written: BTreeMap::new() };
     within("", Path::new(""), tree, &mut wanted, &mut faults);
     if faults.is_empty() { Ok(wanted) } else { Err(faults) }
+}
+
+/// The files of a directory that are read.
+pub(crate) fn files_in(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    directory::list(dir).map(|listed| listed.files)
 }
 
 /// The file itself, or the YAML and TOML files in a directory.
@@ -162,7 +193,7 @@ fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
 
 fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
     // stdin has no file extension, so TOML is recognised by the header of a list.
-    let listed = |line: &str| KINDS.iter().any(|kind| line.trim_end() == format!("[[{kind}]]"));
+    let listed = |line: &str| kinds().any(|kind| line.trim_end() == format!("[[{kind}]]"));
     let is_toml = match path.extension() {
         Some(ending) => ending.eq_ignore_ascii_case("toml"),
         None => text.lines().any(listed),
@@ -177,12 +208,13 @@ fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
 /// Parses the documents of a tree: the tree itself, the items of a list, or the items of lists by kind.
 fn within(name: &str, dir: &Path, tree: Tree, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
     use serde_json::Value;
+    let is_lists = |map: &&serde_json::Map<String, Value>| {
+        !map.contains_key("kind") && !map.is_empty() && map.values().all(Value::is_array)
+    };
+    let lists = tree.value.as_object().filter(is_lists);
+    wanted.mentioned.extend(kinds().filter(|kind| lists.is_some_and(|lists| lists.contains_key(*kind))));
     let mut one = |tree: Tree, kind: Option<&str>| match decode::document(name, dir, tree, kind) {
-        Ok(Described::Vm(vm)) => wanted.vms.push(*vm),
-        Ok(Described::Template(template)) => wanted.templates.push(template),
-        Ok(Described::Node(node)) => wanted.nodes.push(node),
-        Ok(Described::Forward(forward)) => wanted.forwards.push(forward),
-        Ok(Described::Rule(rule)) => wanted.rules.push(rule),
+        Ok(described) => wanted.add(described),
         Err(more) => faults.extend(more),
     };
     match &tree.value {
@@ -191,7 +223,7 @@ fn within(name: &str, dir: &Path, tree: Tree, wanted: &mut Wanted, faults: &mut 
                 one(tree.part(&n.to_string(), item.clone()), None);
             }
         }
-        Value::Object(map) if !map.contains_key("kind") && !map.is_empty() && map.values().all(Value::is_array) => {
+        Value::Object(map) if lists.is_some() => {
             for (kind, list) in map {
                 let lists = tree.part(kind, list.clone());
                 for (n, item) in list.as_array().into_iter().flatten().enumerate() {
@@ -207,10 +239,10 @@ fn within(name: &str, dir: &Path, tree: Tree, wanted: &mut Wanted, faults: &mut 
 fn twice(wanted: &Wanted, faults: &mut Vec<Fault>) {
     let vms = wanted.vms.iter().map(|vm| (format!("vm {}", vm.document.name), &vm.origin));
     let templates = wanted.templates.iter().map(|template| (format!("template {}", template.name), &template.origin));
-    let nodes = wanted.nodes.iter().map(|node| (format!("node {}", node.document.name), &node.origin));
+    let objects = wanted.objects.iter().map(|one| (Object::of(one.row, &one.name).to_string(), &one.origin));
     let forwards = wanted.forwards.iter().map(|one| (format!("forward {}", one.document.opening()), &one.origin));
     let mut seen = BTreeMap::<String, &Origin>::new();
-    for (object, origin) in vms.chain(templates).chain(nodes).chain(forwards) {
+    for (object, origin) in vms.chain(templates).chain(objects).chain(forwards) {
         if let Some(first) = seen.get(&object) {
             let what = format!("{object} is described twice; first in {first}");
             faults.push(Fault { file: origin.file.clone(), line: Some(origin.line), what });

@@ -37,7 +37,7 @@ fn files_may_have_several_documents_in_any_form() {
     assert_eq!(wanted.vms[1].document.memory.unwrap().to_string(), "4G");
     assert_eq!(wanted.vms[2].document.disks.as_ref().unwrap().len(), 1);
     assert_eq!(wanted.vms[3].document.cd, Some(None));
-    assert_eq!(wanted.nodes[0].document.labels.as_ref().unwrap().get("zone"), Some("a"));
+    assert_eq!(wanted.objects[0].spec.0["labels"]["zone"], "a");
     assert!(matches!(&wanted.templates[0].image.source, crate::image::Source::File(path) if path.ends_with("t.qcow2")));
 }
 
@@ -99,7 +99,7 @@ fn all_errors_are_reported_with_line_numbers() {
                 "[[vm]]\nname = 'a'\ntemplate = 't'\nrunning = 'maybe'\n\n[[template]]\nname = 't'\nurl = 'https://x/y'\n",
             ),
             ("d.toml", "vm = \n"),
-            ("f.yaml", "kind: node\nlabels: {zone: a}\ncordoned: true\n"),
+            ("f.yaml", "kind: node\nlabels: {zone: a}\nalive: true\n"),
             ("e.yaml", "kind: vm\nname: a\ntemplate: t\nuser_data_file: nope.yaml\nssh_key_files: [beside.key]\n"),
             ("beside.key", "-----BEGIN OPENSSH PRIVATE KEY-----\n"),
         ],
@@ -110,17 +110,17 @@ fn all_errors_are_reported_with_line_numbers() {
             a.yaml:7: disks.data: "lots" is not a size; write a number with K, M, G or T, for example 512M or 10G
             a.yaml:10: labels.env: 1 without quotes is a number; write "1"
             b.yaml:1: name is missing
-            b.yaml:4: kind: "machine" is unknown; use vm, template, node, forward or rule
-            b.yaml:6: kind is missing; use vm, template, node, forward or rule
+            b.yaml:4: kind: "machine" is unknown; use one of vm, template, forward, rule, cluster, node, device, catalog, cloud_init, peer, backup_target, alerts, heartbeat, backup_schedule, snapshot_schedule, sso
+            b.yaml:6: kind is missing; use one of vm, template, forward, rule, cluster, node, device, catalog, cloud_init, peer, backup_target, alerts, heartbeat, backup_schedule, snapshot_schedule, sso
             b.yaml:12: user_data_file: cannot be used together with user_data
-            b.yaml:14: expected a document with fields and kind: vm, template, node, forward or rule
+            b.yaml:14: expected a document with fields and kind: one of vm, template, forward, rule, cluster, node, device, catalog, cloud_init, peer, backup_target, alerts, heartbeat, backup_schedule, snapshot_schedule, sso
             c.toml:4: running: invalid type: string "maybe", expected true or false
             c.toml:8: url: sha256 or sha512 is missing; it is needed to verify the image
             d.toml:1: string values must be quoted, expected literal string
             e.yaml:4: user_data_file: nope.yaml: No such file or directory (os error 2)
             e.yaml:5: ssh_key_files: beside.key is a private key; the public one is probably beside.key.pub
             f.yaml:1: name is missing
-            f.yaml:3: there is no field "cordoned"; the fields are name, labels
+            f.yaml:3: there is no field "alive"; the fields are name, labels, count_memory, overcommit_disk, cordoned
         "#]],
     );
 }

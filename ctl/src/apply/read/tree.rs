@@ -13,7 +13,7 @@ pub(super) const VALUES_MAX: usize = 2_000_000;
 pub(super) const DEPTH_MAX: usize = 100;
 
 /// The fields whose value may be a mapping instead of a string: it is passed to the guest as text.
-pub(super) const INLINE: [&str; 2] = ["user_data", "network_config"];
+pub(super) const INLINE: [&str; 3] = ["user_data", "vendor_data", "network_config"];
 
 /// The beginning of the first line of a cloud-config.
 const CLOUD_CONFIG: &str = "#cloud-config";
@@ -108,7 +108,7 @@ pub(super) fn as_text(field: &str, mapping: &str) -> String {
     let first = mapping.split_inclusive('\n').next().unwrap_or_default();
     let is_template = first.starts_with("##") && first.contains("template:");
     let (template, rest) = mapping.split_at(if is_template { first.len() } else { 0 });
-    let needs_mark = field == "user_data" && !rest.starts_with(CLOUD_CONFIG);
+    let needs_mark = field != "network_config" && !rest.starts_with(CLOUD_CONFIG);
     let mark = if needs_mark { format!("{CLOUD_CONFIG}\n") } else { String::new() };
     let end = if mapping.ends_with('\n') { "" } else { "\n" };
     format!("{template}{mark}{rest}{end}")

@@ -31,7 +31,8 @@ fn example() -> Plan {
     let source = Source::Url { url: "https://x/y.qcow2".to_owned(), sums: None };
     let image = Image { source, checksum: "07".repeat(32).parse().ok(), system: Default::default() };
     let origin = Origin { file: "a.yaml".to_owned(), line: 1 };
-    let template = WantedTemplate { origin, name: "debian-12".parse().unwrap(), image };
+    let template =
+        WantedTemplate { keep: None, manual_refresh: None, origin, name: "debian-12".parse().unwrap(), image };
     let new = wanted("template: debian-12\nmemory: 4G\ncpus: 2\ndisks: {data: 20G}\nrunning: false\n");
     let placement = Placement {
         tie: false,
@@ -61,11 +62,11 @@ fn example() -> Plan {
         ),
         Step {
             object: Object::template("debian-12"),
-            action: Action::AddVersion { wanted: Box::new(template) },
+            action: Action::AddVersion { losses: Vec::new(), wanted: Box::new(template) },
             notes: vec![],
         },
     ];
-    let mut plan = Plan { steps };
+    let mut plan = Plan { left_over: Vec::new(), lacks_secrets: false, steps };
     plan.sort();
     plan
 }

@@ -1,6 +1,6 @@
 //! `backup restore`: restores one VM or all that are lost, or undoes a restore.
 
-use super::{choice::Choice, end, follow, label};
+use super::{choice::Choice, end, label};
 use crate::{
     commands::reach,
     complete, confirm,
@@ -106,7 +106,7 @@ async fn restore(context: &Context, backup: &Backup, query: &RestoreQuery, shown
     let phase = context.progress.transfer(&format!("restoring {name}"));
     let object = format!("backup/{}", backup.short_id());
     let Restored { mut vm, replaced, notes } =
-        follow(context, &phase, &object, context.client.restore_backup(backup.id, query)).await?;
+        wait::with_progress(context, &phase, &object, context.client.restore_backup(backup.id, query)).await?;
     notes.iter().filter(|note| !shown.contains(note)).for_each(|note| context.hint(&format!("{name}: {note}")));
     if context.wait {
         vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;

@@ -1,6 +1,5 @@
 //! `backup target`: adds, lists, prunes and removes the repositories that backups go to.
 
-use super::follow;
 use crate::{
     confirm,
     context::Context,
@@ -90,8 +89,13 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Sheet { name } => sheet(context, &name).await,
         Command::Prune { name } => {
             let phase = context.progress.phase(&format!("pruning {name}"));
-            let target =
-                follow(context, &phase, &format!("target/{name}"), context.client.prune_backup_target(&name)).await?;
+            let target = wait::with_progress(
+                context,
+                &phase,
+                &format!("target/{name}"),
+                context.client.prune_backup_target(&name),
+            )
+            .await?;
             let freed = target.freed.map(|freed| format!("{freed} freed; ")).unwrap_or_default();
             phase.done(&format!("{name} is pruned"), &format!("{freed}{}", content(&target)));
             Ok(())

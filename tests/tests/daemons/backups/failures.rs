@@ -17,12 +17,15 @@ use waifud_tests::{
 };
 
 /// Prints the body of each POST.
-const WEBHOOK: &str = "from http.server import *
+pub(crate) const WEBHOOK: &str = "from http.server import *
 class Hook(BaseHTTPRequestHandler):
     def do_POST(self):
         print(self.rfile.read(int(self.headers['Content-Length'])).decode(), flush=True)
+        self.do_GET()
+    def do_GET(self):
         self.send_response(204)
         self.end_headers()
+
 HTTPServer(('', 8099), Hook).serve_forever()";
 
 #[tokio::test(flavor = "multi_thread")]

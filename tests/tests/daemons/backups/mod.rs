@@ -3,7 +3,7 @@
 mod changes;
 mod copies;
 mod exports;
-mod failures;
+pub(crate) mod failures;
 mod mixed;
 pub(crate) mod older_state;
 mod quorum;

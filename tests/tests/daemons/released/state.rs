@@ -109,11 +109,29 @@ pub(crate) fn has_same_vms(cluster: &Cluster, release: &Path) -> Result<()> {
     let placeholder = format!("template: no-template@{}\n", "0".repeat(64));
     // Documents name hardware that a new VM would not get, and the expiry. Older exports lack those.
     let is_known = |line: &&str| {
-        let added = ["cpu_model: host", "multiqueue: false", "generation_id: false", "expires: "];
+        let added = [
+            "cpu_model: host",
+            "multiqueue: false",
+            "generation_id: false",
+            "expires: ",
+            "address: ",
+            "exclusive: ",
+            "keep: ",
+            "manual_refresh: ",
+        ];
         !added.iter().any(|start| line.starts_with(start)) || released.contains(*line)
     };
+    // They also lack the addresses, and most kinds. The nodes came after the templates.
+    let documents = |text: &str| {
+        let kinds = ["vm", "template", "node", "forward", "rule"].map(|kind| format!("kind: {kind}\n"));
+        let mut all = Vec::from_iter(
+            text.split("---\n").filter(|one| kinds.iter().any(|kind| one.starts_with(kind))).map(str::to_owned),
+        );
+        all.sort();
+        all
+    };
     let exported: String = exported.split_inclusive('\n').filter(is_known).collect();
-    assert_eq!(exported, released.replace(&placeholder, ""));
+    assert_eq!(documents(&exported), documents(&released.replace(&placeholder, "")));
     Ok(())
 }
 

@@ -188,7 +188,7 @@ async fn every_kind_is_applied_imported_and_destroyed() -> Result<()> {
     assert_eq!(now["cluster"]["default"]["overcommit_disk"], 1);
     assert_eq!(now["backup_target"]["nas"], json!({ "name": "nas", "location": targets.text("nas"), "rate": "100M" }));
     assert_eq!((&now["sso"]["default"]["session_seconds"], &now["alerts"]), (&json!(43200), &json!({ "default": {} })));
-    assert_eq!(now["snapshot_schedule"], json!({ "db": { "vm": "db", "every": "1d", "at": "03:00", "keep": "3d" } }));
+    assert_eq!(now["snapshot_schedule"], json!({ "db": { "vm": "db", "at": "03:00", "keep": "3d" } }));
 
     tofu.edit("http://127.0.0.1:8098/covert", "ftp://covert")?;
     let (succeeded, shown) = tofu.attempt(None, "plan")?;

@@ -19,6 +19,7 @@ mod agent;
 mod answer;
 mod backup;
 mod backups;
+mod batch;
 mod calls;
 mod cloud_init;
 mod console;
@@ -35,6 +36,7 @@ mod known_vms;
 mod migration;
 mod net;
 mod newer;
+mod objects;
 mod page;
 mod pin;
 mod power;
@@ -127,6 +129,8 @@ pub struct Client {
     known_vms: Option<Arc<known_vms::KnownVms>>,
     /// The last header [`PLANNED`](crate::headers::PLANNED), if this client passes it on.
     planned: Option<Arc<Mutex<Option<String>>>>,
+    /// The requests that wait for the next batch, if this client makes batches.
+    queue: Option<Arc<Mutex<batch::Queue>>>,
 }
 
 #[derive(Debug)]
@@ -163,7 +167,7 @@ impl Client {
         let hosts = config.endpoints.iter().map(|e| Host::new(e.clone(), &config)).collect::<Result<_, _>>()?;
         let (preferred, index) = (AtomicUsize::new(0), AtomicU64::new(0));
         let inner = Inner { config, hosts, preferred, index, cas: OnceLock::new() };
-        Ok(Self { inner: Arc::new(inner), unchecked: false, known_vms: None, planned: None })
+        Ok(Self { inner: Arc::new(inner), unchecked: false, known_vms: None, planned: None, queue: None })
     }
 
     /// With `true`, this client stores the user-data and network-config of VMs even if they fail the checks.
@@ -172,7 +176,8 @@ impl Client {
         Self { unchecked, ..self }
     }
 
-    /// A client whose dry runs count the VMs that its earlier ones have placed. They must follow each other.
+    /// A client whose dry runs count the VMs that its earlier ones have placed. They must follow each other, or be
+    /// [batched](Self::batching).
     #[must_use]
     pub fn planning(self) -> Self {
         Self { planned: Some(Arc::default()), ..self }

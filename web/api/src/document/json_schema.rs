@@ -4,8 +4,12 @@
 //! OpenAPI 3.1 schemas are already JSON Schema. This module only adds `kind` and the root, which describes how a file
 //! can contain documents.
 
-use super::{KINDS, NodeDocument, Size, TemplateDocument, VmDocument};
-use crate::{firewall::NetRuleSpec, forward::ForwardCreate};
+use super::{OWN_KINDS, Size, TemplateDocument, VmDocument, kinds};
+use crate::{
+    firewall::NetRuleSpec,
+    forward::ForwardCreate,
+    object::{self, Row},
+};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use utoipa::{
@@ -15,7 +19,7 @@ use utoipa::{
 
 /// A cloud-init document inside a document: a text, a mapping, or bytes.
 #[derive(Debug)]
-pub(super) struct Inline;
+pub(crate) struct Inline;
 
 impl PartialSchema for Inline {
     fn schema() -> RefOr<Schema> {
@@ -62,21 +66,19 @@ impl ToSchema for Size {
 
 /// The schema of a file for `waifuctl apply`: one document, a list of them, or lists by kind.
 pub fn json_schema() -> Value {
-    let schemas = [
-        VmDocument::schema(),
-        TemplateDocument::schema(),
-        NodeDocument::schema(),
-        ForwardCreate::schema(),
-        NetRuleSpec::schema(),
-    ];
-    let mut parts: Vec<_> = KINDS.map(str::to_owned).into_iter().zip(schemas).collect();
+    let schemas = [VmDocument::schema(), TemplateDocument::schema(), ForwardCreate::schema(), NetRuleSpec::schema()];
+    let mut parts: Vec<_> = OWN_KINDS.map(str::to_owned).into_iter().zip(schemas).collect();
     VmDocument::schemas(&mut parts);
     TemplateDocument::schemas(&mut parts);
-    NodeDocument::schemas(&mut parts);
-    // All of these types can be written as JSON. If one could not, the test below would fail.
-    let mut defs: Map<String, Value> =
-        parts.into_iter().filter_map(|(name, part)| Some((name, serde_json::to_value(part).ok()?))).collect();
-    for kind in KINDS {
+    let mut defs = Map::new();
+    for row in object::KINDS {
+        let mut schema = json!((row.schema)(&mut parts));
+        as_document(row, &mut schema);
+        defs.insert(row.info.kind.to_owned(), schema);
+    }
+    defs.extend(parts.into_iter().map(|(name, part)| (name, json!(part))));
+    defs["forward"]["properties"]["exclusive"] = exclusive();
+    for kind in kinds() {
         if let Some(properties) = defs.get_mut(kind).and_then(|part| part.get_mut("properties")?.as_object_mut()) {
             properties.insert("kind".to_owned(), json!({ "const": kind, "description": "The kind of document." }));
         }
@@ -87,18 +89,17 @@ pub fn json_schema() -> Value {
         }
     }
     let of = |kind: &str| json!({ "$ref": format!("#/$defs/{kind}") });
-    let document = json!({ "required": ["kind"], "oneOf": KINDS.map(of) });
-    let lists: Map<_, _> = KINDS
+    let document = json!({ "required": ["kind"], "oneOf": Vec::from_iter(kinds().map(of)) });
+    let lists: Map<_, _> = kinds()
         .map(|kind| {
             (kind.to_owned(), json!({ "type": "array", "items": of(kind), "description": "Documents of this kind." }))
         })
-        .into_iter()
         .collect();
     defs.insert("document".to_owned(), document);
     let mut schema = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "waifuctl apply",
-        "description": "The desired state of VMs, templates, node labels, forwards and rules of the firewall.",
+        "description": "The desired state of a cluster.",
         "oneOf": [
             { "$ref": "#/$defs/document" },
             { "type": "array", "items": { "$ref": "#/$defs/document" } },
@@ -108,6 +109,42 @@ pub fn json_schema() -> Value {
     });
     moved(&mut schema);
     schema
+}
+
+/// The schema of an object as the API has it, with the definitions that it refers to.
+pub fn object_schema(row: &Row) -> Value {
+    let mut parts = Vec::new();
+    let mut schema = json!((row.schema)(&mut parts));
+    schema["$defs"] = parts.into_iter().map(|(name, part)| (name, json!(part))).collect();
+    moved(&mut schema);
+    schema
+}
+
+/// Changes the schema of an object to that of its document, which refers to its secrets, and may do so for cloud-init documents.
+fn as_document(row: &Row, schema: &mut Value) {
+    let text = |description: &str| json!({ "type": "string", "description": description });
+    for secret in row.info.secrets {
+        let properties = json!({
+            "env": text("The variable of the environment that has it."),
+            "file": text("The file that has it, relative to the document."),
+        });
+        let reference = json!({ "type": "object", "properties": properties, "additionalProperties": false });
+        let description = schema["properties"][secret]["description"].take();
+        schema["properties"][secret] = json!({ "description": description, "oneOf": [reference, { "const": "" }] });
+    }
+    for field in row.info.documents {
+        schema["properties"][format!("{field}_file")] =
+            text(&format!("A file with `{field}`, relative to the document."));
+    }
+    if row.info.is_exclusive {
+        schema["properties"]["exclusive"] = exclusive();
+    }
+}
+
+fn exclusive() -> Value {
+    let description =
+        "Whether it may belong to another cluster. A cluster that lacks it then gets it only with `--take-over`.";
+    json!({ "type": "boolean", "description": description })
 }
 
 /// Rewrites OpenAPI references to the places of the definitions in this schema.
@@ -150,7 +187,7 @@ mod tests {
             let pointer = reference.strip_prefix('#').unwrap();
             assert!(schema.pointer(pointer).is_some(), "{reference}");
         }
-        for kind in KINDS {
+        for kind in kinds() {
             let part = &schema["$defs"][kind];
             assert_eq!(part["additionalProperties"], json!(false), "{kind}");
             assert_eq!(part["properties"]["kind"]["const"], json!(kind));

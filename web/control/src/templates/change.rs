@@ -16,6 +16,7 @@ use waifud_model::{
     command::Command,
     ids::TaskId,
     name::TemplateName,
+    node::Arch,
     reject::Reject,
     template::{CatalogEntry, GuestSystem, Location, TemplateCommand},
 };
@@ -60,12 +61,23 @@ pub async fn set_entry(
         title = title.or(Some(old.title));
         system = system.or(old.system);
     }
-    location::check_entry(&location).map_err(|why| ControlError::Field { field: "url", why: why.to_owned() })?;
-    let system = GuestSystem { arch: Some(arch), ..system.or(guessed) };
-    let entry = CatalogEntry { name, arch, title: title.unwrap_or_default(), location, system, least_disk: None };
+    let entry = entry(name, arch, title, location, system)?;
     let done = run(control, author, TemplateCommand::SetCatalogEntry(Box::new(entry.clone()))).await?;
     let nodes = control.consensus.read(|view| view.hosts()).await?;
     Ok((done.map(|()| catalog::show(entry, catalog::CLUSTER, &nodes)), warning))
+}
+
+/// A checked entry for the cluster's own catalog. What `system` leaves open is guessed from the names.
+pub fn entry(
+    name: TemplateName,
+    arch: Arch,
+    title: Option<String>,
+    location: Location,
+    system: GuestSystem,
+) -> Result<CatalogEntry, ControlError> {
+    location::check_entry(&location).map_err(|why| ControlError::Field { field: "url", why: why.to_owned() })?;
+    let system = GuestSystem { arch: Some(arch), ..system.or(GuestSystem::of_names(name.as_str(), &location.url)) };
+    Ok(CatalogEntry { name, arch, title: title.unwrap_or_default(), location, system, least_disk: None })
 }
 
 pub async fn delete_entry(control: &Control, author: &Author, name: TemplateName) -> Result<Done<()>, ControlError> {

@@ -137,11 +137,14 @@ pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::Ba
         let next_at = now.map(|now| schedule.rule(&zone).run_after(now, waifud_common::clock::zones()).into());
         let BackupSchedule { vms, target, every, keep, at, verify_at } = schedule;
         let (vm, labels) = match vms.clone() {
-            Some(ScheduleTarget::Vm(id)) => (view.vm(id)?.map(|vm| vm.name), None),
+            Some(ScheduleTarget::Vm(id)) => match view.vm(id)? {
+                Some(vm) if vm.phase == Phase::Live => (Some(vm.name), None),
+                _ => return Ok(None),
+            },
             Some(ScheduleTarget::Labels(labels)) => (None, Some(labels)),
             None => (None, None),
         };
-        Ok(wire::BackupSchedule {
+        Ok(Some(wire::BackupSchedule {
             vm,
             labels,
             cluster: vms.is_none(),
@@ -151,9 +154,14 @@ pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::Ba
             at: now.and(at).map(|at| at.times),
             verify_at: now.and(verify_at),
             next_at,
-        })
+        }))
     };
-    let mut all = view.backup_schedules()?.into_iter().map(shown).collect::<Result<Vec<_>, ReadError>>()?;
+    let mut all = view
+        .backup_schedules()?
+        .into_iter()
+        .map(shown)
+        .filter_map(Result::transpose)
+        .collect::<Result<Vec<_>, ReadError>>()?;
     all.sort_by_key(|schedule| (!schedule.cluster, schedule.vm.clone()));
     Ok(all)
 }

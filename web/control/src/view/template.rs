@@ -44,8 +44,10 @@ impl Context {
 
     fn template(&self, name: TemplateName, versions: Vec<wire::TemplateVersion>) -> wire::Template {
         let settings = self.settings.get(&name).cloned().unwrap_or_else(|| TemplateSettings::default_of(name.clone()));
-        let upstream = settings.follows.map(|follows| follows.upstream.to_string());
-        wire::Template { name, versions, upstream, keep: settings.keep, manual_refresh: !settings.auto_refresh }
+        let upstream = settings.follows.as_ref().map(|follows| follows.upstream.to_string());
+        let sums = settings.follows.filter(|follows| follows.upstream.entry.is_none());
+        let sums = sums.and_then(|follows| follows.upstream.location.sums);
+        wire::Template { name, versions, upstream, sums, keep: settings.keep, manual_refresh: !settings.auto_refresh }
     }
 
     fn all(&self, observed: &Observed) -> impl Iterator<Item = wire::TemplateVersion> {

@@ -12,7 +12,7 @@ import html from "./objects.html";
 /** @param {Api.ObjectKind} kind @param {{name: string}} object */
 const titleOf = ({ title, keys }, { name }) => (keys.length ? `${title}: ${name}` : title);
 
-/** @param {Api.ObjectKind} kind @param {ClusterObject} object */
+/** @param {Api.ObjectKind} kind @param {Api.ClusterObject} object */
 const pathOf = ({ kind }, { name }) => `/objects/${kind}/${encodeURIComponent(name)}`;
 
 /**
@@ -38,7 +38,7 @@ async function create({ kind }, batch, query = "") {
   return changes[0];
 }
 
-/** @param {Api.ObjectKind} kind @param {ClusterObject} [object] */
+/** @param {Api.ObjectKind} kind @param {Api.ClusterObject} [object] */
 function askToSave(kind, object) {
   const { fields, changes } = formOf(kind, object);
   ask({
@@ -71,7 +71,7 @@ function askToSave(kind, object) {
   });
 }
 
-/** @param {Api.ObjectKind} kind @param {ClusterObject} object */
+/** @param {Api.ObjectKind} kind @param {Api.ClusterObject} object */
 async function askToDelete(kind, object) {
   /** @type {Api.ObjectChange} */
   const change = await send("DELETE", `${pathOf(kind, object)}?dry_run=true`);
@@ -89,7 +89,7 @@ async function askToDelete(kind, object) {
   });
 }
 
-/** @param {Api.ObjectKind} kind @param {ClusterObject} object */
+/** @param {Api.ObjectKind} kind @param {Api.ClusterObject} object */
 const showDocument = (kind, object) =>
   ask({
     title: titleOf(kind, object),
@@ -99,7 +99,7 @@ const showDocument = (kind, object) =>
 
 /** Opens the form of one object from another page. @param {string} kind @param {string} name */
 export async function askToEdit(kind, name = "default") {
-  /** @type {[Api.ObjectKind[], ClusterObject]} */
+  /** @type {[Api.ObjectKind[], Api.ClusterObject]} */
   const [kinds, object] = await Promise.all([read("/objects"), read(`/objects/${kind}/${encodeURIComponent(name)}`)]);
   askToSave(/** @type {Api.ObjectKind} */ (kinds.find((one) => one.kind === kind)), object);
 }
@@ -110,10 +110,10 @@ const factLines = (facts) => facts.map(([name, text]) => ({ text: `${labelOf(nam
 /** @param {Api.ObjectKind} kind */
 const section = (kind) =>
   view(html, (life) => {
-    /** @type {import("../store/resource.js").Resource<ClusterObject[]>} */
+    /** @type {import("../store/resource.js").Resource<Api.ClusterObject[]>} */
     const objects = resource(life, () => `/objects/${kind.kind}`);
     const reason = () => (kind.may_change ? whyNoChange("vm") : "Your rights do not allow changing this.");
-    /** @param {ClusterObject} object @returns {Action[]} */
+    /** @param {Api.ClusterObject} object @returns {Action[]} */
     function actions(object) {
       const title = titleOf(kind, object);
       const remove = () => askToDelete(kind, object);

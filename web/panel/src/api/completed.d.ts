@@ -13,12 +13,3 @@ type Problem = Partial<Omit<Api.Problem, "code">> & { code: string; detail: stri
 // A union as one object, in which the fields of each kind are optional.
 type KeyOfAny<T> = T extends unknown ? keyof T : never;
 type Flat<T> = { [K in KeyOfAny<T>]?: Extract<T, Record<K, unknown>>[K] } & { kind: string };
-
-// The OpenAPI document has this as an object without fields.
-type ClusterObject = {
-  name: string;
-  revision: string;
-  spec: Api.ObjectSpec;
-  secrets: string[];
-  status: Record<string, string>;
-};

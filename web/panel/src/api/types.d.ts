@@ -15,6 +15,10 @@ declare namespace Api {
   type BackupStatus = { "booted_at"?: Time; "every"?: string; "failure"?: string; "left_out"?: string[]; "lost"?: string; "newest"?: Backup; "next_at"?: Time; "node"?: string; "passed_over"?: string; "state": string; "unreachable"?: string; "verified_at"?: Time; "vm"?: string };
   type BackupTarget = { "backups": number; "deleting": number; "freed"?: number; "location": string; "name": string; "problem"?: string; "pruned_at"?: Time; "pruning"?: string; "rate"?: number; "read_only"?: boolean; "sheet_confirmed": boolean; "unreachable"?: string };
   type BackupTargetSet = { "access": RecoverySheet; "rate"?: number };
+  type Batch = { "parts": BatchPart[] };
+  type BatchAnswer = { "parts": BatchPartAnswer[] };
+  type BatchPart = { "body"?: Record<string, unknown>; "headers"?: Record<string, string>; "method": string; "path": string };
+  type BatchPartAnswer = { "body"?: Record<string, unknown>; "headers": Record<string, string[]>; "status": number };
   type CatalogCheck = { "checksum"?: string; "size"?: number; "url": string };
   type CatalogDownload = { "arch"?: string; "entry"?: string; "firmware"?: string; "least_cpu"?: string; "os"?: string; "user"?: string };
   type CatalogEntry = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "least_disk"?: number; "name": string; "origin": string; "os"?: string; "sha256"?: string; "sums"?: string; "title": string; "url": string; "usable": boolean; "user"?: string };
@@ -25,6 +29,7 @@ declare namespace Api {
   type CloudInit = { "datasource"?: Datasource; "imds"?: Imds; "network_config"?: UserData; "ssh_keys"?: string[]; "user_data"?: UserData };
   type CloudInitSaved = { "generation": number; "instance_id"?: string; "warnings"?: string[] };
   type ClusterBackup = { "password": string };
+  type ClusterObject = { "name": string; "revision": string; "secrets": string[]; "spec": ObjectSpec; "status": Record<string, string> };
   type ClusterSettings = { "overcommit": Overcommit; "time_zone": string };
   type ClusterStatus = { "advice": Advice[]; "answered_by": string; "ca"?: string; "cidr": string; "feature_level": number; "id": string; "leader"?: string; "members": Member[]; "quorum": boolean; "state": StateDigest; "term": number; "vms": number };
   type ClusterUpgrade = { "feature_level": number; "newest": number; "waits_for": NodeEvidence[] };
@@ -43,6 +48,7 @@ declare namespace Api {
   type Expiring = { "count": number };
   type FailoverPlan = { "at"?: Time; "from": string; "obstacles"?: Obstacle[]; "on_ceph"?: boolean; "owner_answers": boolean; "silent_since"?: Time; "still_runs"?: boolean; "to": string; "undone": string[]; "vm": string };
   type Fetching = { "done": number; "total": number };
+  type FieldChange = { "field": string; "new"?: string; "old"?: string };
   type FieldError = { "field": string; "message": string };
   type Finding = { "acknowledged"?: boolean; "check": Check; "means"?: string; "remedy"?: string; "seen": string; "silent_node"?: string; "topic"?: string; "verdict": Verdict };
   type Firmware = ("bios" | "uefi");
@@ -98,7 +104,13 @@ declare namespace Api {
   type NodeUpdate = { "labels"?: Record<string, string> };
   type NodeUsage = { "cpu": number; "memory": number };
   type NotifySettings = { "heartbeat"?: string; "mail"?: MailSettings; "name"?: string; "ntfy"?: string; "webhook"?: string };
+  type ObjectAction = ("create" | "change" | "unchanged" | "delete");
+  type ObjectBatch = { "delete"?: string[]; "put"?: ObjectSpec[]; "revisions"?: Record<string, string> };
+  type ObjectChange = { "action": ObjectAction; "fields": FieldChange[]; "losses": string[]; "name": string; "notes": string[]; "object"?: ClusterObject; "problem"?: Problem; "revision": string };
+  type ObjectChanges = { "changes": ObjectChange[]; "others": ClusterObject[] };
   type ObjectHistory = { "created_at"?: Time; "deleted_at"?: Time; "events": Event[]; "subject": Subject };
+  type ObjectKind = { "fields": string[]; "is_given": boolean; "keys": string[]; "kind": string; "may_change": boolean; "may_read": boolean; "schema": Record<string, unknown>; "secrets": string[]; "texts": string[]; "title": string };
+  type ObjectSpec = Record<string, unknown>;
   type Obstacle = { "remedy": string; "why": string };
   type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };
   type Overcommit = { "disk": number; "running_only": boolean };
@@ -109,7 +121,7 @@ declare namespace Api {
   type PlanPart = { "lines": string[]; "title": string };
   type Pool = { "allocated": number; "capacity": number; "free"?: number; "health": string; "kind": string; "name": string; "size"?: number };
   type Problem = { "code": ProblemCode; "detail": string; "errors"?: FieldError[]; "nodes"?: NodeEvidence[]; "remedy"?: string; "request_id"?: string; "status": number; "title": string; "type": string };
-  type ProblemCode = ("invalid" | "unsupported_media" | "too_large" | "no_such_endpoint" | "unauthenticated" | "not_allowed" | "no_such_vm" | "no_such_template" | "no_such_version" | "no_such_node" | "no_such_token" | "no_such_peer" | "name_taken" | "version_exists" | "in_use" | "being_deleted" | "protected" | "not_running" | "stale" | "key_reused" | "no_node_fits" | "exhausted" | "last_node" | "bad_image" | "checksum_mismatch" | "download_failed" | "url_not_allowed" | "disk_full" | "no_quorum" | "no_leader_yet" | "outcome_unknown" | "node_unreachable" | "timed_out" | "too_many_requests" | "busy" | "clock_skew" | "halted" | "not_initialised" | "no_such_task" | "no_such_rule" | "no_such_forward" | "no_such_snapshot" | "no_such_backup" | "too_many_snapshots" | "pool_full" | "not_now" | "backup_failed" | "internal" | "other");
+  type ProblemCode = ("invalid" | "unsupported_media" | "too_large" | "no_such_endpoint" | "unauthenticated" | "not_allowed" | "no_such_vm" | "no_such_template" | "no_such_version" | "no_such_node" | "no_such_token" | "no_such_peer" | "name_taken" | "version_exists" | "in_use" | "being_deleted" | "protected" | "not_running" | "stale" | "key_reused" | "no_node_fits" | "exhausted" | "last_node" | "bad_image" | "checksum_mismatch" | "download_failed" | "url_not_allowed" | "disk_full" | "no_quorum" | "no_leader_yet" | "outcome_unknown" | "node_unreachable" | "timed_out" | "too_many_requests" | "busy" | "clock_skew" | "halted" | "not_initialised" | "no_such_task" | "no_such_rule" | "no_such_forward" | "no_such_object" | "no_such_snapshot" | "no_such_backup" | "too_many_snapshots" | "pool_full" | "not_now" | "backup_failed" | "internal" | "other");
   type Protection = { "max_loss"?: number; "protected": boolean; "silenced"?: string; "since"?: Time; "why"?: string };
   type Reboot = { "hosts": RebootHost[]; "id"?: string; "notes"?: string[]; "stopped"?: string };
   type RebootHost = { "node": string; "phase": string; "reason"?: string };
@@ -147,7 +159,7 @@ declare namespace Api {
   type Subject = ({ "kind": "cluster" } | { "id": string; "kind": "node"; "name": string } | { "id": string; "kind": "vm"; "name": string } | { "kind": "template"; "name": string } | { "id": string; "kind": "token" } | { "kind": "peer"; "name": string });
   type Task = { "detail": string; "done"?: number; "ended_at"?: Time; "error"?: string; "id": string; "kind": string; "log"?: TaskLine[]; "node": string; "object": string; "paused_ms"?: number; "result"?: string; "started_at": Time; "started_by"?: string; "total"?: number };
   type TaskLine = { "at": Time; "text": string };
-  type Template = { "keep"?: number; "manual_refresh"?: boolean; "name": string; "upstream"?: string; "versions": TemplateVersion[] };
+  type Template = { "keep"?: number; "manual_refresh"?: boolean; "name": string; "sums"?: string; "upstream"?: string; "versions": TemplateVersion[] };
   type TemplateAdd = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "os"?: string; "sha256"?: string; "sha512"?: string; "sums"?: string; "url": string; "user"?: string };
   type TemplateRef = { "name": string; "version": string };
   type TemplateSettings = { "keep"?: number; "manual_refresh"?: boolean };

@@ -26,7 +26,7 @@ import { choices, zonePicker } from "./splits.js";
 /** @param {Api.ObjectKind} kind */
 const schemaOf = (kind) => /** @type {Schema} */ (kind.schema);
 
-/** @param {ClusterObject | undefined} object */
+/** @param {Api.ClusterObject | undefined} object */
 const specOf = (object) => object?.spec ?? {};
 
 /** @param {unknown} value */
@@ -89,7 +89,7 @@ function controlOf(kind, name, forms, value) {
 
 /**
  * The form for an object, or for a new one. It lacks the keys of an existing one, because other keys are another object.
- * @param {Api.ObjectKind} kind @param {ClusterObject} [object]
+ * @param {Api.ObjectKind} kind @param {Api.ClusterObject} [object]
  */
 export function formOf(kind, object) {
   const root = schemaOf(kind);
@@ -146,7 +146,7 @@ export function formOf(kind, object) {
   return { fields, changes };
 }
 
-/** The fields of an object that have a value, in their order and without its keys. @param {Api.ObjectKind} kind @param {ClusterObject} object */
+/** The fields of an object that have a value, in their order and without its keys. @param {Api.ObjectKind} kind @param {Api.ClusterObject} object */
 export function summaryOf(kind, object) {
   /** @param {string} name @param {unknown} value */
   function short(name, value) {
@@ -174,7 +174,7 @@ export function differenceOf({ fields, notes, losses }) {
   ];
 }
 
-/** An object as a document for `waifuctl apply`. It names a variable for each secret. @param {Api.ObjectKind} kind @param {ClusterObject} object */
+/** An object as a document for `waifuctl apply`. It names a variable for each secret. @param {Api.ObjectKind} kind @param {Api.ClusterObject} object */
 export function documentOf(kind, object) {
   const rows = kind.fields.flatMap((name) => {
     const variable = ["waifu", kind.kind, ...(kind.keys.length ? [object.name] : []), name].join("_");

@@ -14,13 +14,15 @@ use waifud_api::{
     backup::{BackupTargetSet, MailSettings, NotifySettings},
     snapshot::ScheduleQuery,
 };
+use waifud_consensus::state::View;
 use waifud_control::{
     error::ControlError,
     ports::{BackupsError, WantedRepository, draw},
-    propose::{Author, Done},
+    propose::{self, Author, Done},
 };
 use waifud_model::{
     backup::{Access, BackupCommand, BackupSchedule, Mail, Notify},
+    command::Command,
     name::TargetName,
     scope::Scope,
     size::ByteSize,
@@ -28,12 +30,22 @@ use waifud_model::{
 };
 
 /// About what a link of one gigabit carries. It leaves guests most of what an SSD can read.
-const DEFAULT_RATE: ByteSize = ByteSize::mib(100);
+pub(crate) const DEFAULT_RATE: ByteSize = ByteSize::mib(100);
 
 /// The longest password of a new repository, in bytes.
 const PASSWORD_MAX: usize = 1024;
 
-/// Adds or changes a target, and lists its backups. Also returns a warning.
+/// A target with all its settings. With an empty password, a new repository gets a random one.
+pub(crate) struct WantedTarget {
+    pub(crate) name: TargetName,
+    pub(crate) access: Access,
+    pub(crate) rate: Option<ByteSize>,
+    pub(crate) read_only: bool,
+    /// Whether a location without a repository is refused.
+    pub(crate) must_exist: bool,
+}
+
+/// Adds a target, or changes what the request names. Also returns a warning.
 pub(crate) async fn set_target(
     app: &App,
     author: &Author,
@@ -41,12 +53,9 @@ pub(crate) async fn set_target(
     BackupTargetSet { access, rate }: BackupTargetSet,
     wire::BackupTargetQuery { existing, read_only }: wire::BackupTargetQuery,
 ) -> Result<(Done<wire::BackupTarget>, Option<String>), Failure> {
-    // Without a quorum, the password of a new repository would be lost.
-    app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let key = name.clone();
-    let old = app.consensus.read(move |view| view.backup_target(&key)).await?;
+    let old = look_up_newest(app, move |view| view.backup_target(&key)).await?;
     let read_only = read_only.unwrap_or(old.as_ref().is_some_and(|old| old.read_only));
-    let must_exist = existing || read_only;
     let mut access = Access::from(access);
     if let Some(old) = old.as_ref().map(|old| old.access.clone()).filter(|old| old.location == access.location) {
         access.user = access.user.or(old.user);
@@ -54,24 +63,41 @@ pub(crate) async fn set_target(
         access.region = access.region.or(old.region);
         access.ca = access.ca.or(old.ca);
     }
+    let rate = rate.or(old.map_or(Some(DEFAULT_RATE), |old| old.rate));
+    let wanted = WantedTarget { name: name.clone(), access, rate, read_only, must_exist: existing || read_only };
+    let Done { index, replayed, value: warning } = put_target(app, Some(author), wanted).await?;
+    Ok((shown(app, Done { index, replayed, value: () }, name).await?, warning))
+}
+
+/// Opens or creates the repository, records the target, and lists its backups. Returns a warning. Without an author, it only
+/// tries the repository. The caller must have made sure of a quorum, or the password of a new repository would be lost.
+pub(crate) async fn put_target(
+    app: &App,
+    author: Option<&Author>,
+    WantedTarget { name, mut access, rate, read_only, must_exist }: WantedTarget,
+) -> Result<Done<Option<String>>, Failure> {
+    let key = name.clone();
+    let old = app.consensus.read(move |view| view.backup_target(&key)).await?;
     let is_generated = access.password.is_empty() && old.is_none();
     if access.password.is_empty() {
         access.password = old.as_ref().map_or_else(|| password(app), |old| old.access.password.clone());
     }
-    let rate = rate
-        .map_or(old.as_ref().map_or(Some(DEFAULT_RATE), |old| old.rate), Some)
-        .filter(|rate| *rate > ByteSize::ZERO);
+    let rate = rate.filter(|rate| *rate > ByteSize::ZERO);
+    let may_create = old.is_none() && !must_exist;
     // A sheet that was saved with other line ends would not open the repository.
     let fits_a_sheet = access.password.len() <= PASSWORD_MAX && !access.password.contains(char::is_control);
     let wanted = match old {
         Some(old) => WantedRepository::WithId(old.repository),
-        None if must_exist || !fits_a_sheet => WantedRepository::Existing,
+        None if must_exist || !fits_a_sheet || author.is_none() => WantedRepository::Existing,
         None => WantedRepository::Any,
     };
     let (repository, is_new) = match app.backup_targets.open(access.clone(), wanted).await {
         Err(BackupsError::Missing(_)) if !must_exist && !fits_a_sheet => {
             let why = format!("that of a new repository is one line of at most {PASSWORD_MAX} bytes");
             return Err(ControlError::Field { field: "password", why }.into());
+        }
+        Err(BackupsError::Missing(_)) if may_create && author.is_none() => {
+            return Ok(Done::unchanged(&app.consensus, Some("it gets a new repository".to_owned())));
         }
         Err(BackupsError::WrongPassword(_)) if is_generated => {
             let why = "this location has a repository already; give its password or its recovery sheet";
@@ -81,6 +107,11 @@ pub(crate) async fn set_target(
     };
     let command =
         BackupCommand::SetTarget { name: name.clone(), access: Box::new(access), repository, rate, read_only };
+    let Some(author) = author else {
+        let tried = move |view: &View<'_>| view.try_backup_settings(&command);
+        propose::dry_run(&app.consensus, &Scope::default(), tried).await?;
+        return Ok(Done::unchanged(&app.consensus, None));
+    };
     let done = commit(app, author, command).await?;
     let unlisted =
         if is_new { None } else { app.backup_targets.sync(&target(app, Some(name.clone())).await?).await.err() };
@@ -89,7 +120,7 @@ pub(crate) async fn set_target(
     let is_scheduled = app.consensus.read(|view| view.backup_schedules()).await?.iter().any(|one| one.target == name);
     let stopped =
         (read_only && is_scheduled).then(|| format!("the schedules into {name} make no backups while it is read-only"));
-    Ok((shown(app, done, name).await?, warning.or(stopped)))
+    Ok(done.map(|()| warning.or(stopped)))
 }
 
 /// 128 random bits, in groups that are easy to copy by hand.
@@ -150,15 +181,15 @@ pub(crate) async fn subject_of(
     Ok((vms, target(app, request.target.clone()).await?.name))
 }
 
-pub(crate) async fn set_schedule(
+/// The command that sets or ends a schedule, and the schedule after it.
+pub(crate) async fn schedule_command(
     app: &App,
-    author: &Author,
     (vms, target): (Option<ScheduleTarget>, TargetName),
     request: wire::BackupSchedule,
     query: ScheduleQuery,
-) -> Result<Done<wire::BackupSchedule>, Failure> {
-    let all = app.consensus.read(|view| view.all_schedules()).await?;
-    let old = all.backups.iter().find(|old| old.vms == vms && old.target == target);
+) -> Result<(Command, wire::BackupSchedule), Failure> {
+    let key = (target.clone(), vms.clone());
+    let old = app.consensus.read(move |view| view.backup_schedule(&key.0, key.1.as_ref())).await?;
     let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: old.verify_at });
     let new = Timetable::after(app, old, request.terms(), query)?;
     let shown = wire::BackupSchedule {
@@ -174,11 +205,17 @@ pub(crate) async fn set_schedule(
         }
         None => BackupCommand::DeleteSchedule { vms, target },
     };
-    Ok(commit(app, author, command).await?.map(|()| shown))
+    Ok((Command::Backup(command), shown))
 }
 
 pub(crate) async fn set_notify(app: &App, author: &Author, request: NotifySettings) -> Result<Done<Notify>, Failure> {
-    let mut notify = look_up_newest(app, |view| view.notify()).await?;
+    let notify = notify_after(app, look_up_newest(app, |view| view.notify()).await?, request)?;
+    let done = commit(app, author, BackupCommand::SetNotify(Box::new(notify.clone()))).await?;
+    Ok(done.map(|()| notify))
+}
+
+/// The settings after a request, checked.
+pub(crate) fn notify_after(app: &App, mut notify: Notify, request: NotifySettings) -> Result<Notify, Failure> {
     if request.name.iter().any(|name| name.chars().count() > 40 || name.chars().any(char::is_control)) {
         return Err(ControlError::Field {
             field: "name",
@@ -194,8 +231,7 @@ pub(crate) async fn set_notify(app: &App, author: &Author, request: NotifySettin
         notify.mail = Some(Mail { server, from, to }).filter(|mail| !mail.server.is_empty());
     }
     app.backups.check_notify(&notify)?;
-    let done = commit(app, author, BackupCommand::SetNotify(Box::new(notify.clone()))).await?;
-    Ok(done.map(|()| notify))
+    Ok(notify)
 }
 
 pub(crate) async fn test_notify(app: &App) -> Result<Done<()>, Failure> {

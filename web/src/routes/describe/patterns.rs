@@ -1,11 +1,18 @@
 //! The patterns of names in the OpenAPI document.
 
 use serde_json::{Value, json};
+use waifud_api::{object::KINDS, paths::OBJECT_KINDS};
 
 pub(super) fn name_of(parameter: &mut Value, path: &str) {
     let pattern = match parameter["name"].as_str() {
         Some("id") if path.starts_with("/api/v1/backups") => "^[0-9a-f]{64}$",
         Some("id") => "^[0-9a-f]{15}[1-9a-f]$",
+        Some("kind") if path.starts_with(OBJECT_KINDS) => {
+            parameter["schema"] =
+                json!({ "type": "string", "enum": Vec::from_iter(KINDS.iter().map(|row| row.info.kind)) });
+            return;
+        }
+        Some("name") if path.starts_with(OBJECT_KINDS) => "^[a-z0-9][!-.0-~]*$",
         Some("name") if path.starts_with("/api/v1/templates") || path.starts_with("/api/v1/catalog") => {
             r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"
         }

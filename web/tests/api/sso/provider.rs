@@ -21,10 +21,10 @@ fn encoded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
-pub(super) struct Key(EncodingKey);
+pub(crate) struct Key(EncodingKey);
 
 impl Key {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // A P-256 key in PKCS #8 is this prefix and the secret.
         let prefix = hex::decode("3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420").unwrap();
         Self(EncodingKey::from_ec_der(&[prefix, rand::random::<[u8; 32]>().to_vec()].concat()))
@@ -52,14 +52,14 @@ pub(super) struct Answers {
     pub(super) userinfo: Value,
 }
 
-pub(super) struct Provider {
-    pub(super) issuer: String,
+pub(crate) struct Provider {
+    pub(crate) issuer: String,
     pub(super) answers: Arc<Mutex<Answers>>,
     pub(super) server: JoinHandle<()>,
 }
 
 impl Provider {
-    pub(super) async fn start(key: &Key) -> Self {
+    pub(crate) async fn start(key: &Key) -> Self {
         type Shared = State<Arc<Mutex<Answers>>>;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}/", listener.local_addr().unwrap());

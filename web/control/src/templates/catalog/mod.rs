@@ -61,7 +61,7 @@ pub async fn find(
     })
 }
 
-pub(crate) async fn own_arch(control: &Control) -> Result<Arch, ControlError> {
+pub async fn own_arch(control: &Control) -> Result<Arch, ControlError> {
     let me = control.node;
     let hosts = control.consensus.read(|view| view.hosts()).await?;
     // A witness takes that of a host.

@@ -1,0 +1,203 @@
+//! The whole cluster in files: `export --all` rebuilds it elsewhere, and `apply --exact` makes the files the whole truth.
+
+use super::{
+    backups::{add_target, check_content, failures::WEBHOOK, with_vm},
+    lines::{ctl, shows},
+    support::{text, three_with_template},
+};
+use anyhow::{Result, ensure};
+use std::{collections::BTreeMap, fs, path::Path};
+use waifud_api::backup::RecoverySheet;
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::{BackupTargets, Lab, program},
+};
+
+/// Runs `waifuctl` on n1 with these variables. Returns its exit status, and all that it has printed.
+fn run(cluster: &Cluster, variables: &str, line: &str) -> Result<(u8, String)> {
+    let script = format!("{variables} {} {line} 2>&1; echo $?", program("waifuctl")?.display());
+    let output = cluster.host(1).exec("sh", ["-c", &script])?;
+    let (printed, status) = output.trim_end().rsplit_once('\n').unwrap_or(("", output.trim_end()));
+    Ok((status.parse()?, printed.to_owned()))
+}
+
+fn ends(cluster: &Cluster, variables: &str, line: &str, status: u8) -> Result<String> {
+    let (ended, printed) = run(cluster, variables, line)?;
+    ensure!(ended == status, "{line}: {ended}: {printed}");
+    Ok(printed)
+}
+
+fn export(cluster: &Cluster, dir: &Path) -> Result<BTreeMap<String, String>> {
+    ctl(cluster, &format!("export --all --with-user-data --dir {}", text(dir)))?;
+    let read = |entry: fs::DirEntry| Ok((entry.file_name().display().to_string(), fs::read_to_string(entry.path())?));
+    fs::read_dir(dir)?.map(|entry| read(entry?)).collect()
+}
+
+fn mount_media(cluster: &Cluster) -> Result<String> {
+    cluster.host(2).exec("mount", ["-t", "tmpfs", "-o", "nosuid,nodev", "media", "/media"])
+}
+
+/// Gives a cluster something of every kind, by the commands for each.
+fn furnish(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
+    add_target(cluster, targets, "nas", &format!("{} --rate 20M --yes", targets.text("nas")))?;
+    fs::write(targets.path("defaults.yaml"), "kind: cloud_init\nvendor_data: {timezone: UTC}\n")?;
+    mount_media(cluster)?;
+
+    for line in [
+        "cluster set --time-zone Europe/Berlin --overcommit-disk 3",
+        "node set n2 --overcommit-disk 1",
+        "node label n1 zone=a",
+        "device add media --node n2 --dir /media",
+        "template catalog add own --url https://example.org/own.qcow2",
+        &format!("apply -f {}", targets.text("defaults.yaml")),
+        "net peer add laptop --key BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA=",
+        "net storage open ceph env=prod",
+        "notify set --name rack --webhook http://192.0.2.1:8099/hush --heartbeat http://192.0.2.1:8099/hush-beat",
+        "backup create db",
+        "backup schedule --all --at 03:00 --keep 7d,4w",
+        "backup schedule db --every 1000w --keep 2d",
+        "snapshot schedule -l env=prod --at 04:00 --keep 3d",
+        "cluster sso map admins --role admin",
+        "cluster sso map web --role operator --scope team=web --max-vms 3",
+        "create -t disk -n dns -m 64M -d 16M --address 10.77.200.53 --expires 30d --no-start",
+        "net allow env=prod 5432 --from team=web",
+        "net forward add dns 5353:53/udp",
+        "net forward add dns 53/udp --at 192.0.2.50",
+    ] {
+        ctl(cluster, line)?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exported_cluster_is_rebuilt_with_backups_and_alerts() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let first = with_vm(Cluster::start(Lab::plain(3)?, WITHOUT_GUESTS).await?, &targets).await?;
+    furnish(&first, &targets)?;
+    let dir = targets.path("first");
+    let (files, apply) = (export(&first, &dir)?, format!("apply -f {}", text(&dir)));
+    for row in waifud_api::object::KINDS {
+        assert!(
+            files.values().any(|file| file.starts_with(&format!("kind: {}\n", row.info.kind))),
+            "{}",
+            row.info.kind
+        );
+    }
+    let sheet: RecoverySheet = fs::read_to_string(targets.path("nas.sheet"))?.parse()?;
+    assert!(files.values().all(|file| !file.contains("hush") && !file.contains(&sheet.password)));
+    assert!(files["vm.dns.yaml"].contains("10.77.200.53\"\nexpires: 30d\n"), "{files:#?}");
+    ends(&first, "", &format!("{apply} --exact --check"), 0)?;
+    let backups = first.client(1).backups(&Default::default()).await?.value;
+
+    let second = crate::support::with_template(Cluster::start(Lab::plain(3)?, WITHOUT_GUESTS).await?).await?;
+    mount_media(&second)?;
+    let hook = second.host(1).spawn("python3", ["-c", WEBHOOK])?;
+    let fresh = export(&second, &targets.path("fresh"))?;
+    let refusal = ends(&second, "", &apply, 2)?;
+    assert!(refusal.contains("WAIFU_BACKUP_TARGET_NAS_PASSWORD is not set"), "{refusal}");
+    assert_eq!(export(&second, &targets.path("fresh"))?, fresh);
+
+    let secrets = format!(
+        "WAIFU_BACKUP_TARGET_NAS_PASSWORD={} WAIFU_ALERTS_WEBHOOK=http://192.0.2.1:8099/hush WAIFU_HEARTBEAT_URL=http://192.0.2.1:8099/hush-beat",
+        sheet.password
+    );
+    let printed = ends(&second, &secrets, &format!("{apply} --disks-from nas"), 0)?;
+    assert!(
+        printed.contains("? heartbeat") && printed.contains("? forward 192.0.2.50") && !printed.contains("hush"),
+        "{printed}"
+    );
+    assert!(
+        !ctl(&second, "notify show")?.contains("heartbeat")
+            && !ctl(&second, "net forward list")?.contains("192.0.2.50")
+    );
+    let listed = ctl(&second, "list db")?;
+    let node = (1..=3).find(|node| listed.contains(&format!(" n{node} "))).unwrap_or(1);
+    check_content(&second, &targets, node, "db").await?;
+    ends(&second, &secrets, &format!("{apply} --check"), 7)?;
+    ends(&second, &secrets, &format!("{apply} --take-over"), 0)?;
+    ends(&second, "", &format!("{apply} --exact --check"), 0)?;
+    // A restored VM has no template.
+    let mut expected = files.clone();
+    expected.entry("vm.db.yaml".to_owned()).and_modify(|file| *file = file.replace("template: disk\n", ""));
+    assert_eq!(export(&second, &targets.path("second"))?, expected);
+
+    // The schedule makes a backup, and those of the first cluster stay.
+    let own = async || {
+        second
+            .client(1)
+            .backups(&Default::default())
+            .await
+            .ok()?
+            .value
+            .into_iter()
+            .find(|one| one.scheduled && !one.foreign)
+    };
+    wait("a scheduled backup", own).await?;
+    ctl(&second, "backup schedule db --now")?;
+    wait("a prune", async || ctl(&second, "backup target prune nas").ok()).await?;
+    wait("a prune", async || ctl(&first, "backup target prune nas").ok()).await?;
+    let now = ctl(&first, "backup list db -o name")?;
+    assert!(
+        backups.iter().all(|backup| now.lines().any(|id| backup.id.to_string().starts_with(id))),
+        "{backups:?} {now}"
+    );
+    ctl(&second, "notify test")?;
+    assert!(hook.log().contains("rack"), "{}", hook.log());
+    Ok(())
+}
+
+const SHOP: &str = "\
+vm:
+- {name: web, template: disk, memory: 64M, disk: 16M, running: false, labels: {app: shop}, description: ours}
+- {name: cache, template: disk, memory: 64M, disk: 16M, running: false, labels: {app: shop}}
+- {name: mail, template: disk, memory: 64M, disk: 16M, running: false, labels: {app: mail}}
+- {name: vault, template: disk, memory: 64M, disk: 16M, running: false, labels: {app: shop}, protected: true}
+- {name: trial, template: disk, memory: 64M, disk: 16M, running: false, labels: {app: shop}, expires: 2h}
+forward:
+- {vm: web, ports: '8000:80'}
+- {vm: cache, ports: '6379'}
+- {vm: mail, ports: '2525:25'}
+rule:
+- {to: {app: shop}, ports: all}
+- {to: {app: mail}, ports: 25}
+snapshot_schedule:
+- {vm: web, every: 1000w, keep: 2d}
+- {vm: mail, every: 1000w, keep: 2d}
+peer:
+- {name: laptop, key: BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA=}
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exact_removes_what_the_files_lack() -> Result<()> {
+    let (cluster, dir) = (three_with_template().await?, tempfile::tempdir()?);
+    let path = dir.path().join("shop.yaml");
+    let apply = |options: &str, status| ends(&cluster, "", &format!("apply -f {} {options}", text(&path)), status);
+    fs::write(&path, SHOP)?;
+    apply("--check", 7)?;
+    apply("", 0)?;
+    apply("--exact --check", 0)?;
+
+    let less = "vm: [{name: web, running: false, labels: {app: shop}}]\nforward: [{vm: web, ports: '8001:80'}]\nrule: []\nsnapshot_schedule: []\n";
+    fs::write(&path, less)?;
+    let printed = apply("--dry-run", 0)?;
+    assert!(printed.contains("in no file, and kept: vm cache, vm mail, vm trial, vm vault, forward"), "{printed}");
+    assert!(apply("--exact -l app=shop", 2)?.contains("use --yes"));
+    let printed = apply("--exact -l app=shop --yes -q -o name", 0)?;
+    assert_eq!(printed.lines().count(), 6, "{printed}");
+    assert_eq!(ctl(&cluster, "list -o name")?, "mail\ntrial\nvault\nweb\n");
+    let left = ctl(&cluster, "export --all")?;
+    for (words, stays) in
+        [("ours", false), ("8000", false), ("8001", true), ("2525", true), ("ports: all", false), ("25/tcp", true)]
+    {
+        assert_eq!(left.contains(words), stays, "{words}: {left}");
+    }
+    assert_eq!(left.matches("kind: snapshot_schedule").count(), 1, "{left}");
+
+    // The files do not mention peers or templates.
+    let printed = apply("--exact --yes", 0)?;
+    assert!(printed.contains("kept: vm trial, vm vault;"), "{printed}");
+    apply("--exact --check", 0)?;
+    shows(&cluster, "net peer list", "laptop").await?;
+    ctl(&cluster, "undelete cache")?;
+    shows(&cluster, "net forward list", "6379").await
+}

@@ -1,0 +1,57 @@
+//! The change of one object, as its kind sees it.
+
+use super::{Request, Result};
+use crate::{app::App, caller::Caller};
+use waifud_control::{
+    error::ControlError,
+    propose::{self, Author, Done},
+};
+use waifud_model::{
+    command::{Command, RequestKey},
+    digest::Blake3,
+};
+
+pub(super) struct Job<'a> {
+    pub(super) app: &'a App,
+    pub(super) caller: &'a Caller,
+    pub(super) dry_run: bool,
+    pub(super) notes: Vec<String>,
+    pub(super) losses: Vec<String>,
+    /// That of its last command.
+    pub(super) index: u64,
+    /// The name of its object.
+    pub(super) name: String,
+    key: &'a RequestKey,
+}
+
+impl<'a> Job<'a> {
+    pub(super) fn new(Request { app, caller, key, query, .. }: &'a Request) -> Self {
+        let (notes, losses, name) = (Vec::new(), Vec::new(), String::new());
+        Self { app, caller, dry_run: query.dry_run, notes, losses, index: 0, name, key }
+    }
+
+    /// The author of one step. A repeated request repeats no step, and makes those that the first one has not reached.
+    pub(super) fn author(&self, step: &str) -> Author {
+        let key = Blake3::of(format!("{:?}", [&self.key.key, &self.name, step]).as_bytes()).to_string();
+        self.caller.author(RequestKey { key, ..self.key.clone() })
+    }
+
+    /// Proposes a command, or in a dry run asks its rules. A job can have each verb once.
+    pub(super) async fn propose(&mut self, command: Command) -> Result<()> {
+        let consensus = &self.app.consensus;
+        if self.dry_run {
+            consensus.check_level(command.level()).map_err(ControlError::Propose)?;
+            let actor = self.caller.actor.clone();
+            propose::dry_run(consensus, &self.caller.scope, move |view| view.try_setting(&actor, &command)).await?;
+        } else {
+            self.index = self.author(command.verb()).propose(consensus, command).await?.index;
+        }
+        Ok(())
+    }
+
+    /// Takes the result of an operation that has proposed its own command.
+    pub(super) fn done<T>(&mut self, done: Done<T>) -> T {
+        self.index = done.index;
+        done.value
+    }
+}
