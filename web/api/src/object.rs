@@ -13,6 +13,7 @@ mod peer;
 mod schedules;
 mod settings;
 mod sso;
+mod storage_access;
 
 pub use alerts::{Alerts, Heartbeat};
 pub use backup_target::BackupTargetSpec;
@@ -24,6 +25,7 @@ pub use peer::PeerSpec;
 pub use schedules::{BackupScheduleSpec, SnapshotScheduleSpec};
 pub use settings::{ClusterSpec, CountMemory, NodeSpec};
 pub use sso::{GroupRights, SsoSpec};
+pub use storage_access::StorageAccessSpec;
 
 use crate::problem::Problem;
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,7 @@ pub const KINDS: &[Row] = &[
     Row::of::<CatalogSpec>(),
     Row::of::<CloudInitSpec>(),
     Row::of::<PeerSpec>(),
+    Row::of::<StorageAccessSpec>(),
     Row::of::<BackupTargetSpec>(),
     Row::of::<Alerts>(),
     Row::of::<Heartbeat>(),

@@ -15,6 +15,7 @@ mod peer;
 mod schedules;
 pub(crate) mod settings;
 mod sso;
+mod storage_access;
 
 pub(crate) use change::Request;
 
@@ -38,6 +39,7 @@ const SERVED: [Entry; wire::KINDS.len()] = [
     Entry::of::<wire::CatalogSpec>(),
     Entry::of::<wire::CloudInitSpec>(),
     Entry::of::<wire::PeerSpec>(),
+    Entry::of::<wire::StorageAccessSpec>(),
     Entry::of::<wire::BackupTargetSpec>(),
     Entry::of::<wire::Alerts>(),
     Entry::of::<wire::Heartbeat>(),

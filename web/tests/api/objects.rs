@@ -43,6 +43,7 @@ fn examples(issuer: &str) -> Vec<Example> {
         ),
         "cloud_init" => (json!({ "user_data": "#cloud-config\n{}\n" }), json!({ "vendor_data": "#!/bin/sh\n" })),
         "peer" => (json!({ "name": "laptop", "key": key('B') }), json!({ "key": key('C') })),
+        "storage_access" => (json!({ "storage": "ceph", "labels": { "team": "web" } }), Value::Null),
         "backup_target" => (
             json!({ "name": "nas", "location": "/empty/a", "password": "s3cret-1", "user": "me", "secret": "s3cret-2" }),
             json!({ "rate": "1M", "secret": "s3cret-3" }),
@@ -217,6 +218,7 @@ async fn roles_and_scopes_limit_every_kind() {
         read   read   read   change catalog
         -      -      -      read   cloud_init
         read   read   read   read   peer
+        -      read   -      read   storage_access
         -      -      -      -      backup_target
         -      -      -      -      alerts
         -      -      -      -      heartbeat
