@@ -25,7 +25,6 @@ class Hook(BaseHTTPRequestHandler):
     def do_GET(self):
         self.send_response(204)
         self.end_headers()
-
 HTTPServer(('', 8099), Hook).serve_forever()";
 
 #[tokio::test(flavor = "multi_thread")]

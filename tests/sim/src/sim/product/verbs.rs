@@ -354,7 +354,29 @@ impl User {
             false => schedule["labels"] = json!({ "env": "prod" }),
         }
         let path = self.any(&SCHEDULES)?;
-        self.command(&format!("PUT {path}?replace=true"), &schedule, Repeat).map(drop)
+        match self.rng.permille(500) {
+            true => self.command(&format!("PUT {path}?replace=true"), &schedule, Repeat).map(drop),
+            false => self.apply_schedule(path.replace("-schedules", "_schedule"), schedule),
+        }
+    }
+
+    /// Sends a schedule as `apply` does. The same batch then has nothing left to change.
+    fn apply_schedule(&mut self, kind: String, mut schedule: Value) -> Result<()> {
+        let mut name = schedule["vm"].as_str().unwrap_or("env=prod").to_owned();
+        if kind.starts_with("backup") {
+            (schedule["target"], name) = ("nas".into(), format!("nas:{name}"));
+        }
+        let batch = if schedule["keep"].is_null() { json!({ "delete": [name] }) } else { json!({ "put": [schedule] }) };
+        let line = format!("POST objects/{kind}?exact=true");
+        let is_made = self.command(&line, &batch, Repeat)?.is_some_and(|done| done["changes"][0]["problem"].is_null());
+        if is_made && let Some(again) = self.command(&line, &batch, Repeat)? {
+            let change = &again["changes"][0];
+            ensure!(
+                change["action"] == "unchanged" || change["problem"]["status"] == 404,
+                "{batch} is not kept: {change}"
+            );
+        }
+        Ok(())
     }
 
     fn change_label(&mut self, id: VmId) -> Result<()> {
