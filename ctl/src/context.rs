@@ -151,6 +151,11 @@ impl Context {
         answer.value
     }
 
+    /// Whether an answer may have been out of date.
+    pub(crate) fn was_stale(&self) -> bool {
+        self.warned.lock().contains("stale")
+    }
+
     /// Stores the CAs that the node has announced, in case the cluster replaces its CA for HTTPS.
     fn follow_cas(&self) {
         let (Some(cas), Some(file)) = (self.client.announced_cas(), self.target.kept_ca_file(&self.settings)) else {

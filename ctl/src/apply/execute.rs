@@ -194,7 +194,7 @@ async fn change(
     Ok(Some((vm, goal)))
 }
 
-async fn update(context: &Context, vm: &Vm, update: &VmUpdate) -> Result<Vm, Failure> {
+pub(super) async fn update(context: &Context, vm: &Vm, update: &VmUpdate) -> Result<Vm, Failure> {
     let key = key(context, &("change", vm.id, vm.generation, update))?;
     Ok(context.value(wait::accepted(context.client.update_vm(&vm.name, update, Some(vm.generation), &key)).await?))
 }

@@ -40,6 +40,8 @@ pub(super) struct Network<'a> {
     pub(super) labels: BTreeMap<VmName, Labels>,
     /// The VMs to which no forward leads by their labels.
     passive: BTreeSet<VmName>,
+    /// The VMs that no file has, but that cannot be deleted. They keep their forwards and schedules.
+    pub(super) spared: BTreeSet<VmName>,
     pub(super) options: &'a Options,
     /// The kinds that the files mention.
     mentioned: &'a BTreeSet<&'static str>,
@@ -100,11 +102,21 @@ impl<'a> Network<'a> {
             }
         }
         let passive = live().filter(|vm| vm.passive).map(|vm| vm.name.clone()).collect();
-        Ok(Self { wanted_forwards, wanted_rules, forwards, rules, labels, passive, options, mentioned })
+        Ok(Self {
+            wanted_forwards,
+            wanted_rules,
+            forwards,
+            rules,
+            labels,
+            passive,
+            spared: BTreeSet::new(),
+            options,
+            mentioned,
+        })
     }
 
     /// Whether a forward to `to` leads to this VM after the plan.
-        pub(super) fn leads(&self, to: &Labels, (name, labels): (&VmName, &Labels)) -> bool {
+    pub(super) fn leads(&self, to: &Labels, (name, labels): (&VmName, &Labels)) -> bool {
         labels.contains_all(to) && !self.passive.contains(name)
     }
 
@@ -132,6 +144,7 @@ impl<'a> Network<'a> {
     /// Whether a forward has the labels of `--exact`. That of a VM which is deleted goes with it, and comes back with it.
     fn covers(&self, forward: &Forward) -> bool {
         match &forward.vm {
+            Some(vm) if self.spared.contains(vm) => false,
             Some(vm) => self.labels.get(vm).is_some_and(|labels| self.options.covers(labels)),
             None => self.options.covers(&forward.labels.clone().unwrap_or_default()),
         }
@@ -278,9 +291,11 @@ const fn target(rule: &Rule) -> Option<&Labels> {
     if let Rule::Allow(allow) = rule { Some(&allow.to) } else { None }
 }
 
-/// Forwards that do not overlap, by their addresses and first ports.
+/// Forwards that do not overlap, by their addresses.
 #[derive(Default)]
-pub(super) struct Openings<'a>(BTreeMap<Option<Ipv4Addr>, BTreeMap<Option<(Protocol, u16)>, &'a ForwardCreate>>);
+pub(super) struct Openings<'a>(BTreeMap<Option<Ipv4Addr>, ByFirstPort<'a>>);
+
+type ByFirstPort<'a> = BTreeMap<Option<(Protocol, u16)>, &'a ForwardCreate>;
 
 impl<'a> Openings<'a> {
     pub(super) fn of(forwards: &'a [ForwardCreate]) -> Self {

@@ -46,7 +46,8 @@ pub(super) async fn plan(
         Ok(answer) => context.value(answer),
         Err(ClientError::Problem(problem)) if !matches!(problem.exit(), Exit::NoQuorum | Exit::Unreachable) => {
             // An empty list is a request too.
-            let names = wanted.iter().map(|one| one.name.as_str()).chain(wanted.is_empty().then_some(wire::SINGLE));
+            let names = wanted.iter().map(|one| one.name.as_str()).chain(wanted.is_empty().then_some(""));
+            plan.unread += wanted.len().max(1);
             plan.steps.extend(names.map(|name| refused(Object::of(row, name), Vec::new(), &problem)));
             return Ok(Vec::new());
         }
@@ -102,7 +103,14 @@ fn step(
     let name = if change.name.is_empty() { name } else { change.name };
     let object = Object::of(row, &name);
     let field = |wire::FieldChange { field, old, new }| Field { field, old, new, takes: None };
-    let fields = change.fields.into_iter().map(field).collect();
+    let fields = Vec::from_iter(change.fields.into_iter().map(field));
+    // The document is wrong by itself, so no other step helps.
+    if let Some(problem) = change.problem.as_ref().filter(|problem| problem.exit() == Exit::Usage && fields.is_empty())
+        && missing.is_empty()
+    {
+        let why = vec![format!("{origin}: {}", describe(problem))];
+        return Step { object, action: Action::Cannot { fields, why, exit: Exit::Usage }, notes };
+    }
     match &change.object {
         Some(after) => missing.retain(|(secret, _)| !after.secrets.iter().any(|stored| stored == secret)),
         // It is refused in any case.

@@ -31,6 +31,8 @@ pub(crate) struct Plan {
     pub(crate) left_over: Vec<Object>,
     /// Whether a step is refused for a secret that is nowhere. Nothing is changed then.
     pub(crate) lacks_secrets: bool,
+    /// How many steps are refused because their kind cannot be read. It is unknown whether they differ.
+    pub(crate) unread: usize,
 }
 
 #[derive(Debug)]

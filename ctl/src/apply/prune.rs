@@ -59,6 +59,7 @@ pub(super) async fn plan(
         let why = format!("{need}; is a file missing?");
         plan.steps.push(Step::undeletable(Object::vm(&vm.name), &why, Exit::Conflict));
         network.labels.insert(vm.name.clone(), vm.labels.clone());
+        network.spared.insert(vm.name.clone());
     }
     if unneeded.is_empty() {
         return Ok(());
@@ -76,7 +77,10 @@ pub(super) async fn plan(
                 notes.extend(is_final.then(|| "this cannot be undone".to_owned()));
                 Step { object, action: Action::Delete { vm: Box::new(vm.clone()) }, notes }
             }
-            Err(ClientError::Problem(problem)) => Step::undeletable(object, &describe(&problem), problem.exit()),
+            Err(ClientError::Problem(problem)) => {
+                network.spared.insert(vm.name.clone());
+                Step::undeletable(object, &describe(&problem), problem.exit())
+            }
             Err(error) => return Err(error.into()),
         });
     }

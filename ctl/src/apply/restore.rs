@@ -6,6 +6,7 @@ use super::{
     execute,
     plan::{Action, Object, Plan, Step},
     read::WantedVm,
+    show::NAMED_MAX,
     survey::step_for,
 };
 use crate::{
@@ -14,13 +15,22 @@ use crate::{
     time::clock,
     wait::{self, Goal},
 };
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{
     backup::{Backup, BackupsQuery, RestoreQuery, Restored},
     document::is_no_template,
     exit::Exit,
     vm::Vm,
+    vm_change::{ExpiryChange, VmUpdate},
 };
-use waifud_model::name::{TargetName, TemplateName, VmName};
+use waifud_model::{
+    digest::Sha256,
+    expiry::Life,
+    name::{TargetName, TemplateName, VmName},
+};
+
+/// The names of the VMs to create, each with the backup that its document names.
+pub(super) type NewVms = BTreeMap<VmName, Option<Sha256>>;
 
 /// The intact backups of VMs in a target, oldest first.
 #[derive(Debug)]
@@ -28,24 +38,36 @@ pub(super) struct Backups {
     pub(super) target: TargetName,
     /// None while the target is not added.
     all: Option<Vec<Backup>>,
+    /// The names in it that neither a VM nor a file has. A backup has the name that its VM had then.
+    unclaimed: BTreeSet<VmName>,
 }
 
 impl Backups {
     /// Fails if neither the cluster nor the plan has the target.
-    pub(super) async fn for_plan(context: &Context, target: &TargetName, plan: &Plan) -> Result<Self, Failure> {
+    pub(super) async fn for_plan(
+        context: &Context,
+        target: &TargetName,
+        new: &NewVms,
+        plan: &Plan,
+    ) -> Result<Self, Failure> {
         let object = Object { kind: "backup_target", name: target.to_string() };
         if context.value(context.client.backup_targets().await?).iter().any(|known| known.name == *target) {
-            Self::read(context, target).await
-        } else if plan.steps.iter().any(|step| step.object == object) {
-            Ok(Self { target: target.clone(), all: None })
+            Self::read(context, target, new).await
+        } else if let Some(step) = plan.steps.iter().find(|step| step.object == object) {
+            if let Action::Cannot { why, exit, .. } = &step.action {
+                let message =
+                    format!("the backup target {target} cannot be added, so nothing was changed: {}", why.join("; "));
+                return Err(Failure::Ended { exit: *exit, message, hint: None });
+            }
+            Ok(Self { target: target.clone(), all: None, unclaimed: BTreeSet::new() })
         } else {
             let message = format!("--disks-from: neither the cluster nor a file has the backup target {target}");
             Err(Failure::ended(Exit::NotFound, message, "waifuctl backup target list"))
         }
     }
 
-    /// Fails if it lists none, because every VM would then begin with empty disks.
-    pub(super) async fn read(context: &Context, target: &TargetName) -> Result<Self, Failure> {
+    /// Fails if it lists no backup, because every VM would then begin with empty disks.
+    pub(super) async fn read(context: &Context, target: &TargetName, new: &NewVms) -> Result<Self, Failure> {
         let mut all = context.value(context.client.backups(&BackupsQuery::default()).await?);
         all.retain(|backup| backup.target == *target && backup.vm.is_some() && !backup.deleting);
         if all.is_empty() {
@@ -53,7 +75,17 @@ impl Backups {
                 format!("check its location, and let it list them again: waifuctl backup target prune {target}");
             return Err(Failure::ended(Exit::NotFound, format!("the target {target} lists no backup of a VM"), remedy));
         }
-        Ok(Self { target: target.clone(), all: Some(all) })
+        // A VM whose document names a backup has those of that VM, whatever their name is, and no others.
+        let named: BTreeMap<_, _> = new.iter().filter_map(|(name, backup)| Some(((*backup)?, name))).collect();
+        let owners: BTreeMap<_, _> = all.iter().filter_map(|one| Some((one.vm_id, *named.get(&one.id)?))).collect();
+        let taken: BTreeSet<_> = owners.values().copied().collect();
+        for backup in &mut all {
+            let other = backup.vm.take().filter(|name| !taken.contains(name));
+            backup.vm = owners.get(&backup.vm_id).map(|name| (*name).clone()).or(other);
+        }
+        let names = all.iter().filter(|backup| backup.former).filter_map(|backup| backup.vm.clone());
+        let unclaimed = names.filter(|name| !new.contains_key(name)).collect();
+        Ok(Self { target: target.clone(), all: Some(all), unclaimed })
     }
 
     /// As in `backup restore`, those of other clusters count only if this one has made none.
@@ -62,6 +94,13 @@ impl Backups {
         let own = || self.all.iter().flatten().filter(|backup| backup.vm.as_ref() == Some(name));
         match own().filter(|backup| backup.damage.is_none()).max_by_key(|backup| (!backup.foreign, backup.created_at)) {
             None if own().next().is_some() => Err(format!("all its backups in {target} are damaged")),
+            None if let Some(first) = self.unclaimed.first() => {
+                let others = Vec::from_iter(self.unclaimed.iter().take(NAMED_MAX).map(VmName::as_str)).join(", ");
+                Err(format!(
+                    "{target} has no backup of it, but some of {others}. If it was renamed, use waifuctl backup restore {first} \
+                     and waifuctl rename {first} {name}. For new disks, apply the files again without --disks-from"
+                ))
+            }
             None if is_no_template(&wanted.document.template) => {
                 Err(format!("it has no template, and no backup in {target}"))
             }
@@ -92,21 +131,25 @@ impl Backups {
     /// Restores a VM, and then changes it as its document says.
     pub(super) async fn restore(&self, context: &Context, mut wanted: WantedVm) -> Result<Option<(Vm, Goal)>, Failure> {
         let name = wanted.document.name.clone();
-        let failed = |why| Failure::ended(Exit::NotFound, why, format!("waifuctl backup list {name}"));
+        let failed = |why| Failure::ended(Exit::NotFound, why, "waifuctl backup list");
         let Some(backup) = self.newest(&wanted).map_err(failed)? else {
-            context.hint(&format!("{} has no backup of {name}, so it begins with new disks", self.target));
             return finish(context, &name, step_for(context, wanted, None).await?, "it cannot be created").await;
         };
         let phase = context.progress.transfer(&format!("restoring {name}"));
-        let query = RestoreQuery { node: wanted.document.node.clone(), stopped: true, ..RestoreQuery::default() };
+        let (node, renamed) = (wanted.document.node.clone(), wanted.document.backup.map(|_| name.clone()));
+        let query = RestoreQuery { node, name: renamed, stopped: true, ..RestoreQuery::default() };
         let (task, request) =
             (format!("backup/{}", backup.short_id()), context.client.restore_backup(backup.id, &query));
-        let Restored { vm, notes, .. } = wait::with_progress(context, &phase, &task, request).await?;
+        let Restored { mut vm, notes, .. } = wait::with_progress(context, &phase, &task, request).await?;
         notes.iter().for_each(|note| context.hint(&format!("{name}: {note}")));
         phase.done(
             &format!("vm {name} is restored"),
             &format!("backup {} of {}", backup.short_id(), clock(backup.created_at)),
         );
+        if let Some(life @ Life::Seconds(_)) = wanted.document.expires.take() {
+            let update = VmUpdate { expires: Some(ExpiryChange::FromNow(life)), ..VmUpdate::default() };
+            vm = execute::update(context, &vm, &update).await?;
+        }
         wanted.document.template = TemplateName::none().into();
         wanted.document.running.get_or_insert(true);
         let step = step_for(context, wanted, Some(vm)).await?;
@@ -117,15 +160,15 @@ impl Backups {
 /// Takes a step that the plan has not shown, unless it would need a question.
 async fn finish(context: &Context, name: &VmName, step: Step, state: &str) -> Result<Option<(Vm, Goal)>, Failure> {
     step.notes.iter().for_each(|note| context.hint(&format!("{name}: {note}")));
+    let remedy = match step.action {
+        Action::Cannot { .. } => "correct the file, and apply it again",
+        _ => "correct the file, or apply it again to confirm",
+    };
     let lost = step.action.loses(&step.object).map(|lost| format!("that deletes {lost}"));
     let losses = step.action.losses().iter().map(|loss| loss.text.clone());
     let why = Vec::from_iter(step.action.details().1.iter().cloned().chain(lost).chain(losses)).join("; ");
     if !why.is_empty() {
-        return Err(Failure::ended(
-            Exit::Conflict,
-            format!("{state}: {why}"),
-            "correct the file, or apply it again to confirm",
-        ));
+        return Err(Failure::ended(Exit::Conflict, format!("{state}: {why}"), remedy));
     }
     execute::take(context, step.action).await
 }

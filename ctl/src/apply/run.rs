@@ -5,7 +5,7 @@ use super::{
     execute::{names, take},
     objects::{self, WITHOUT_SUCCESSOR},
     plan::{Action, Effect, Object, Plan, Step},
-    restore::Backups,
+    restore::{Backups, NewVms},
     rules,
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
     views::address,
     wait::{self, Goal},
 };
-use futures::future::join_all;
+use futures::{FutureExt as _, future::join_all};
 use serde::Serialize;
 use std::{collections::BTreeSet, mem::discriminant};
 use waifud_api::{client::ClientError, exit::Exit, object::ObjectChange, vm::Vm};
@@ -84,10 +84,27 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
         notes: notes.clone(),
     };
     let mut outcomes: Vec<_> = plan.steps.iter().map(outcome).collect();
-    let mut run = Run { context, failed_kinds: BTreeSet::new(), backups: None };
+    let restored = plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Restore { wanted, .. } => Some((wanted.document.name.clone(), wanted.document.backup)),
+        _ => None,
+    });
+    let restored = restored.collect();
+    let mut run = Run { context, failed_kinds: BTreeSet::new(), restored, backups: None, empty: Vec::new() };
     let mut ends = Vec::new();
     let mut steps = plan.steps.into_iter().peekable();
+    // It also hears a Ctrl-C that comes between two waits.
+    let mut interrupt = std::pin::pin!(wait::interrupt().fuse());
     while let Some(first) = steps.next() {
+        interrupt.as_mut().now_or_never();
+        if first.action.effect() < Effect::Unchanged && wait::may_begin().is_err() {
+            ends.push(Err(StepError {
+                exit: Exit::TimedOut,
+                outcome: "failed",
+                why: "interrupted before it began".to_owned(),
+            }));
+            continue;
+        }
+
         let most = match first.action {
             Action::Rule { .. } | Action::DeleteRule { .. } => usize::MAX,
             Action::AddVersion { .. } | Action::Restore { .. } => 1,
@@ -112,6 +129,9 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
             (outcome.outcome, outcome.error) = (error.outcome, Some(error.why));
         }
     }
+    if !run.empty.is_empty() {
+        context.hint(&format!("warning: these VMs have no backup, and begin with new disks: {}", run.empty.join(", ")));
+    }
     (outcomes, exits)
 }
 
@@ -119,6 +139,9 @@ struct Run<'a> {
     context: &'a Context,
     /// The kinds of which an object could not be created or changed.
     failed_kinds: BTreeSet<&'static str>,
+    /// The VMs that are to come from `backups`, and those among them that have none.
+    restored: NewVms,
+    empty: Vec<String>,
     backups: Option<Backups>,
 }
 
@@ -166,9 +189,11 @@ impl Run<'_> {
                 let restored = async {
                     let backups = match &mut self.backups {
                         Some(backups) => backups,
-                        unread => unread.insert(Backups::read(context, target).await?),
+                        unread => unread.insert(Backups::read(context, target, &self.restored).await?),
                     };
-                    backups.restore(context, (**wanted).clone()).await
+                    let end = backups.restore(context, (**wanted).clone()).await?;
+                    self.empty.extend(backups.lacks(wanted).then(|| first.object.name.clone()));
+                    Ok(end)
                 };
                 all(restored.await.map_err(|failure| report_failure(context, &first.object, &failure)))
             }

@@ -16,7 +16,7 @@ use waifud_api::{forward::ForwardCreate, vm::VmCreate};
 const VALUE_MAX: usize = 60;
 
 /// More objects that are left over are only counted.
-const NAMED_MAX: usize = 10;
+pub(super) const NAMED_MAX: usize = 10;
 
 pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
     let mut text = String::new();
@@ -76,6 +76,11 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
     self::fields(text, fields, colour);
     for why in why {
         let _ = writeln!(text, "    {}", Tone::Bad.paint(&printable(why), colour));
+    }
+    if let Action::Setting(setting) = &step.action {
+        for loss in &setting.losses {
+            let _ = writeln!(text, "    {}", Tone::Warn.paint(&printable(&loss.text), colour));
+        }
     }
     for note in &step.notes {
         let _ = writeln!(text, "    note: {}", printable(note));

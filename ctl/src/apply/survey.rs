@@ -17,10 +17,14 @@ use super::{
 use crate::{
     context::Context,
     exit::{Failure, cause, field_errors},
+    views::deleted::DeletedVm,
     wait,
 };
 use futures::future::join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     cloud_init::{CloudInit, CloudInitQuery},
@@ -114,7 +118,7 @@ pub(crate) async fn survey(context: &Context, mut wanted: Wanted, options: &Opti
     let prunes_vms = options.prune && !options.labels.is_empty();
     let needs_vms =
         ["vm", "forward", "backup_schedule", "snapshot_schedule"].iter().any(|kind| wanted.mentioned.contains(kind));
-    let vms = if needs_vms || prunes_vms { present(context, &wanted.vms).await? } else { Vec::new() };
+    let mut vms = if needs_vms || prunes_vms { present(context, &wanted.vms).await? } else { Vec::new() };
     let mut named = Named { described: BTreeSet::new(), awaited: BTreeMap::new() };
     for WantedVm { document, .. } in &wanted.vms {
         let awaited = document.start_after.iter().flat_map(|names| names.iter());
@@ -141,6 +145,7 @@ pub(crate) async fn survey(context: &Context, mut wanted: Wanted, options: &Opti
     rules::plan(context, &network, &mut plan).await?;
     network.plan_others(context, &mut plan).await?;
     plan_objects(true, &mut plan).await?;
+    vms.retain(|vm| !network.spared.contains(&vm.name));
     for of_kind in others {
         objects::plan_others(context, of_kind, &vms, options, &mut plan).await?;
     }
@@ -200,7 +205,11 @@ async fn plan_vms(
         Vec::from_iter(wanted.into_iter().map(|wanted| (by_name.get(wanted.document.name.as_str()).copied(), wanted)));
     coming.add_vms(&Vec::from_iter(found.iter().filter(|(vm, _)| vm.is_none()).map(|(_, wanted)| &wanted.document)));
     let backups = match options.disks_from.as_ref().filter(|_| !coming.vms.is_empty()) {
-        Some(target) => Some(Backups::for_plan(context, target, plan).await?),
+        Some(target) => {
+            let new = found.iter().filter(|(vm, _)| vm.is_none());
+            let new = new.map(|(_, WantedVm { document, .. })| (document.name.clone(), document.backup)).collect();
+            Some(Backups::for_plan(context, target, &new, plan).await?)
+        }
         None => None,
     };
     // Each dry run counts the VMs and replicas that the earlier ones have placed, so they go in the order of the steps.
@@ -226,10 +235,29 @@ async fn plan_vms(
             Ok(step)
         }
     };
-    for step in join_all(found.into_iter().map(step)).await {
-        plan.steps.push(step?);
+    let (steps, deleted) = tokio::join!(join_all(found.into_iter().map(step)), deleted_names(context, &coming));
+    for step in steps {
+        let mut step = step?;
+        if let Some(name) = deleted.get(&step.object.name) {
+            step.notes.push(format!(
+                "a deleted VM with this name still has its disks; to get it back instead: waifuctl undelete {name}"
+            ));
+        }
+        plan.steps.push(step);
     }
     Ok(coming)
+}
+
+/// The new VMs' names that deleted ones have had. They are only for a note, so no plan waits or fails for them.
+async fn deleted_names(context: &Context, coming: &Coming) -> BTreeSet<String> {
+    if coming.vms.is_empty() {
+        return BTreeSet::new();
+    }
+    let Ok(Ok(answer)) = tokio::time::timeout(Duration::from_secs(1), context.client.disks()).await else {
+        return BTreeSet::new();
+    };
+    let deleted = DeletedVm::of(answer.value.disks).into_iter().filter(|vm| coming.vms.contains_key(&vm.name));
+    deleted.map(|vm| vm.name.to_string()).collect()
 }
 
 /// The step for one VM, without regard to others. `vm` is none for a new one.

@@ -138,7 +138,11 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         output::stderr(&show::plan(&plan, context.terminal.colour_err));
     }
     show::left_over(&plan, args.exact).iter().for_each(|line| context.hint(line));
-    if args.check && plan.steps.iter().any(|step| step.action.effect() != Effect::Unchanged) {
+    if args.check && context.was_stale() {
+        let message = "the cluster's present state is unknown, so it cannot be checked";
+        return Err(Failure::ended(Exit::NoQuorum, message, "waifuctl cluster status"));
+    }
+    if args.check && plan.steps.iter().filter(|step| step.action.effect() != Effect::Unchanged).count() > plan.unread {
         return Err(Failure::Reported(Exit::Conflict));
     }
     if only_shows {

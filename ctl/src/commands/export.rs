@@ -1,5 +1,7 @@
 //! `export`: prints the cluster, or a part of it, as files for `apply`.
 
+mod files;
+
 use super::selection::{VmWord, with_labels};
 use crate::{
     apply::{expiry, export},
@@ -9,14 +11,12 @@ use crate::{
 };
 use futures::future::join_all;
 use std::{
-    collections::BTreeSet,
-    fs::{self, OpenOptions},
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
     str::FromStr,
 };
 use waifud_api::{
+    backup::BackupsQuery,
     client::ClientError,
     document::{Document, ForwardDocument},
     exit::Exit,
@@ -29,6 +29,8 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_model::{
+    digest::Sha256,
+    ids::VmId,
     labels::{Label, Labels},
     level,
     name::TemplateName,
@@ -97,7 +99,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
             match export::template(template) {
                 Some(document) => documents.push(Document::Template(document)),
                 None => context.hint(&format!(
-                    "template {} is left out, because it was uploaded from a file and has no URL",
+                    "template {} is left out with its settings, because it was uploaded from a file and has no URL",
                     template.name
                 )),
             }
@@ -115,6 +117,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     }
 
     let level = if vms.is_empty() { level::BASE } else { context.value(context.client.cluster().await?).feature_level };
+    let renamed = if args.all && !vms.is_empty() { under_former_names(context).await? } else { BTreeMap::new() };
     let describe = async |vm: &Vm| {
         let has_documents = vm.user_data.is_some() || vm.network_config.is_some();
         let cloud_init = if args.with_user_data && has_documents {
@@ -124,10 +127,12 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         };
         let hidden = has_documents && cloud_init.is_none();
         let mut document = export::vm(vm, cloud_init, &templates, level);
-        document.expires = expiry::life_of(vm);
+        (document.expires, document.backup) = (expiry::life_of(vm), renamed.get(&vm.id).copied());
         if args.all {
             // The cluster does not record whether a person has chosen it, and others may have noted it in any case.
             document.address = Some(vm.ip);
+            // A new VM would get room to grow.
+            document.memory_max.get_or_insert(document.memory);
             // An upstream has only its newest image, and the name alone matches every version.
             let follows = |name: &TemplateName| templates.iter().any(|one| one.name == *name && one.upstream.is_some());
             let cds = [&mut document.cd, &mut document.drivers_cd].into_iter().flatten().flatten();
@@ -147,7 +152,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     documents.extend(forwards.into_iter().map(Document::Forward));
     documents.extend(rules.into_iter().map(Document::Rule));
     if let Some(dir) = &args.dir {
-        return write_files(context, args, dir, &documents);
+        return files::write(context, args, dir, &documents);
     }
     let text = text(args, &documents)?;
     // With -o json or yaml it is a list of the same documents, which apply accepts too.
@@ -158,6 +163,14 @@ fn text(args: &Args, documents: &[Document]) -> Result<String, Failure> {
     if args.toml { export::toml(documents) } else { export::yaml(documents) }
 }
 
+/// For each VM that was renamed after its newest backup, that backup.
+async fn under_former_names(context: &Context) -> Result<BTreeMap<VmId, Sha256>, Failure> {
+    let all = context.value(context.client.backups(&BackupsQuery::default()).await?);
+    let usable = all.into_iter().filter(|backup| !backup.deleting && backup.damage.is_none());
+    let newest: BTreeMap<_, _> = usable.filter_map(|backup| Some((backup.vm_id?, backup))).collect();
+    Ok(newest.into_iter().filter(|(_, backup)| backup.renamed).map(|(vm, backup)| (vm, backup.id)).collect())
+}
+
 fn name_older_versions(context: &Context, template: &Template) {
     let used = template.versions.iter().skip(1).filter(|version| version.vms > 0 && template.upstream.is_none());
     for version in used {
@@ -166,41 +179,6 @@ fn name_older_versions(context: &Context, template: &Template) {
             "version {version} of template {name} is left out, because it is not the newest; VMs use it"
         ));
     }
-}
-
-/// Leaves other files alone, but names those that `apply` would read too.
-fn write_files(context: &Context, args: &Args, dir: &Path, documents: &[Document]) -> Result<(), Failure> {
-    let fault = |path: &Path, error: std::io::Error| Failure::Ended {
-        exit: Exit::Failed,
-        message: format!("{}: {error}", path.display()),
-        hint: None,
-    };
-    fs::create_dir_all(dir).map_err(|error| fault(dir, error))?;
-    let mut others: BTreeSet<_> =
-        crate::apply::read::files_in(dir).map_err(|error| fault(dir, error))?.into_iter().collect();
-    for document in documents {
-        let path = dir.join(format!("{}.{}", export::file_stem(document), if args.toml { "toml" } else { "yaml" }));
-        let text = text(args, std::slice::from_ref(document))?;
-        others.remove(&path);
-        if fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
-            continue;
-        }
-        // `apply --exact` would take half a file for the whole truth. It skips names that end like this one.
-        let partial = path.with_added_extension("~");
-        let mode = if args.with_user_data { 0o600 } else { 0o666 };
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&partial);
-        let written =
-            file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&partial, &path));
-        written.map_err(|error| fault(&path, error))?;
-    }
-    context.progress.done(&format!("{} has the export", dir.display()), &format!("{} files", documents.len()));
-    for path in others.iter().filter(|_| args.all) {
-        context.hint(&format!(
-            "{} is no part of it, but apply reads it too; delete it if its object is gone",
-            path.display()
-        ));
-    }
-    Ok(())
 }
 
 async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
@@ -302,7 +280,7 @@ async fn allowed_kinds(context: &Context) -> Result<Vec<&'static Row>, Failure> 
     let (allowed, others): (Vec<_>, Vec<_>) = kinds.iter().partition(|one| one.may_change || one.kind == "node");
     let others = Vec::from_iter(others.iter().map(|one| one.kind.as_str())).join(", ");
     let others = if others.is_empty() { others } else { format!(", and what you may not change: {others}") };
-    context.hint(&format!("left out: tokens, each node's waifud.toml{others}"));
+    context.hint(&format!("left out: tokens, each node's waifud.toml and acknowledged warnings{others}"));
     for unknown in allowed.iter().filter(|one| object::find(&one.kind).is_none()) {
         context.hint(&format!("{} is left out, because this program is older than the cluster", unknown.kind));
     }

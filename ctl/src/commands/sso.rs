@@ -1,6 +1,6 @@
 //! `cluster sso`: the provider of single sign-on, and the rules for its groups.
 
-use super::rights_args::{Limits, RoleArg, changed_rights, rights, widened};
+use super::rights_args::{Limits, RoleArg, changed_rights, rights};
 use crate::{
     confirm,
     context::Context,
@@ -17,6 +17,7 @@ use std::{path::PathBuf, time::Duration};
 use waifud_api::{
     client::{Answer, ClientError},
     sso::{Sso, SsoChanged, SsoMap, SsoUpdate},
+    token::widened,
 };
 use waifud_model::{expiry::Life, labels::Label};
 

@@ -105,7 +105,7 @@ clock on a terminal, otherwise one line for each completed phase. With --quiet t
   --wait WHAT     create: running, ip, ssh or cloud-init, as in waifuctl wait [default: until cloud-init has started]
   --no-wait       do not wait; print how to follow the operation
   --timeout 10m   how long to wait [default: 5m; to change it: waifuctl config set timeout 10m]
-  Ctrl-C          stops waiting, but not the operation; prints how to follow it. Exit code 6
+  Ctrl-C          stops waiting, but not the operation; prints how to follow it, and begins no other. Exit code 6
 
 Snapshots, copies, backups, restores, imports and downloads are tasks. After Ctrl-C, find them with
 waifuctl task list --all. With --no-wait, their commands differ:

@@ -15,6 +15,7 @@
 mod cloud_init;
 mod exit_codes;
 mod goal;
+mod interrupt;
 mod over_ssh;
 mod task;
 mod verdict;
@@ -22,6 +23,7 @@ mod verdict;
 pub(crate) use cloud_init::{agent_answers, finished as cloud_init_result};
 pub(crate) use exit_codes::{ended, together};
 pub(crate) use goal::Goal;
+pub(crate) use interrupt::{interrupt, may_begin};
 pub(crate) use over_ssh::{TimeLimit, cloud_init_done, inside};
 pub(crate) use task::{PROGRESS_AGAIN, with_progress};
 
@@ -66,6 +68,7 @@ pub(crate) fn is_missing(error: &ClientError) -> bool {
 pub(crate) async fn accepted<T>(
     change: impl Future<Output = Result<Answer<T>, ClientError>>,
 ) -> Result<Answer<T>, Failure> {
+    may_begin()?;
     tokio::select! {
         answer = change => Ok(answer?),
         () = interrupt() => Err(Failure::ended(
@@ -81,6 +84,7 @@ pub(crate) async fn job<T>(
     context: &Context,
     job: impl Future<Output = Result<Answer<T>, ClientError>>,
 ) -> Result<T, Failure> {
+    may_begin()?;
     tokio::select! {
         answer = job => Ok(context.value(answer?)),
         () = given_up(context) => {
@@ -142,13 +146,6 @@ pub(crate) fn list_pending(context: &Context, vm: &Vm) {
     }
     if !vm.status.waits.is_empty() {
         context.hint(&format!("to apply it now:  waifuctl reboot {}", vm.name));
-    }
-}
-
-/// Completes on Ctrl-C. If the signal cannot be caught, it ends the process anyway.
-pub(crate) async fn interrupt() {
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending().await
     }
 }
 

@@ -22,6 +22,7 @@ async fn four() -> Result<Cluster> {
 }
 
 /// Plans and applies the documents, and then does both again.
+#[expect(clippy::print_stdout, reason = "the times are its result")]
 fn measure(cluster: &Cluster, what: &str, documents: &[String]) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("all.yaml");

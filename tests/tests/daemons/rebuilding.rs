@@ -3,14 +3,14 @@
 use super::{
     backups::{add_target, check_content, failures::WEBHOOK, with_vm},
     lines::{ctl, shows},
-    support::{text, three_with_template},
+    support::{text, three, three_with_template},
 };
 use anyhow::{Result, ensure};
 use std::{collections::BTreeMap, fs, path::Path};
 use waifud_api::backup::RecoverySheet;
 use waifud_tests::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::{BackupTargets, Lab, program},
+    cluster::{Cluster, wait},
+    lab::{BackupTargets, program},
 };
 
 /// Runs `waifuctl` on n1 with these variables. Returns its exit status, and all that it has printed.
@@ -31,6 +31,11 @@ fn export(cluster: &Cluster, dir: &Path) -> Result<BTreeMap<String, String>> {
     ctl(cluster, &format!("export --all --with-user-data --dir {}", text(dir)))?;
     let read = |entry: fs::DirEntry| Ok((entry.file_name().display().to_string(), fs::read_to_string(entry.path())?));
     fs::read_dir(dir)?.map(|entry| read(entry?)).collect()
+}
+
+async fn has_content(cluster: &Cluster, targets: &BackupTargets, vm: &str) -> Result<()> {
+    let node = cluster.client(1).vm(&vm.parse()?).await?.value.node;
+    check_content(cluster, targets, node.as_str().trim_start_matches('n').parse()?, vm).await
 }
 
 fn mount_media(cluster: &Cluster) -> Result<String> {
@@ -72,24 +77,25 @@ fn furnish(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn exported_cluster_is_rebuilt_with_backups_and_alerts() -> Result<()> {
     let targets = BackupTargets::new()?;
-    let first = with_vm(Cluster::start(Lab::plain(3)?, WITHOUT_GUESTS).await?, &targets).await?;
+    let first = with_vm(three().await?, &targets).await?;
     furnish(&first, &targets)?;
     let dir = targets.path("first");
     let (files, apply) = (export(&first, &dir)?, format!("apply -f {}", text(&dir)));
     for row in waifud_api::object::KINDS {
-        assert!(
-            files.values().any(|file| file.starts_with(&format!("kind: {}\n", row.info.kind))),
-            "{}",
-            row.info.kind
-        );
+        assert!(files.values().any(|file| file.contains(&format!("\nkind: {}\n", row.info.kind))), "{}", row.info.kind);
     }
     let sheet: RecoverySheet = fs::read_to_string(targets.path("nas.sheet"))?.parse()?;
     assert!(files.values().all(|file| !file.contains("hush") && !file.contains(&sheet.password)));
     assert!(files["vm.dns.yaml"].contains("10.77.200.53\"\nexpires: 30d\n"), "{files:#?}");
     ends(&first, "", &format!("{apply} --exact --check"), 0)?;
+    // Neither cloud-init data nor a person's own file is replaced.
+    assert!(ends(&first, "", &format!("export --all --dir {}", text(&dir)), 7)?.contains("--with-user-data"));
+    fs::write(targets.path("cluster.yaml"), "vm: []\n")?;
+    ends(&first, "", &format!("export --all --dir {}", targets.text("")), 7)?;
+    assert_eq!(fs::read_to_string(targets.path("cluster.yaml"))?, "vm: []\n");
     let backups = first.client(1).backups(&Default::default()).await?.value;
 
-    let second = crate::support::with_template(Cluster::start(Lab::plain(3)?, WITHOUT_GUESTS).await?).await?;
+    let second = three_with_template().await?;
     mount_media(&second)?;
     let hook = second.host(1).spawn("python3", ["-c", WEBHOOK])?;
     let fresh = export(&second, &targets.path("fresh"))?;
@@ -110,9 +116,8 @@ async fn exported_cluster_is_rebuilt_with_backups_and_alerts() -> Result<()> {
         !ctl(&second, "notify show")?.contains("heartbeat")
             && !ctl(&second, "net forward list")?.contains("192.0.2.50")
     );
-    let listed = ctl(&second, "list db")?;
-    let node = (1..=3).find(|node| listed.contains(&format!(" n{node} "))).unwrap_or(1);
-    check_content(&second, &targets, node, "db").await?;
+    assert!(printed.contains("begin with new disks: dns"), "{printed}");
+    has_content(&second, &targets, "db").await?;
     ends(&second, &secrets, &format!("{apply} --check"), 7)?;
     ends(&second, &secrets, &format!("{apply} --take-over"), 0)?;
     ends(&second, "", &format!("{apply} --exact --check"), 0)?;
@@ -143,7 +148,40 @@ async fn exported_cluster_is_rebuilt_with_backups_and_alerts() -> Result<()> {
     );
     ctl(&second, "notify test")?;
     assert!(hook.log().contains("rack"), "{}", hook.log());
+
+    // A VM that may have been renamed since its backup does not get empty disks.
+    ctl(&second, "delete db --yes")?;
+    fs::write(targets.path("renamed.yaml"), "{kind: vm, name: db-2, template: disk}")?;
+    let printed = ends(&second, "", &format!("apply -f {} --disks-from nas", targets.text("renamed.yaml")), 3)?;
+    assert!(printed.contains("waifuctl rename db db-2"), "{printed}");
+
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn vms_that_were_renamed_after_their_backups_get_their_own_disks() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let first = with_vm(three().await?, &targets).await?;
+    add_target(&first, &targets, "nas", &format!("{} --yes", targets.text("nas")))?;
+    for line in [
+        "create -t disk -n next -m 64M -d 16M --no-start --expires 30d",
+        "backup create next",
+        "backup create db",
+        "rename db former",
+        "rename next db",
+    ] {
+        ctl(&first, line)?;
+    }
+    let (dir, second) = (targets.path("files"), three().await?);
+    export(&first, &dir)?;
+    let apply = format!("apply -f {} --disks-from nas", text(&dir));
+    let (status, printed) = run(&second, "WAIFU_BACKUP_TARGET_NAS_PASSWORD=wrong", &apply)?;
+    assert!(status != 0 && printed.contains("nothing was changed"), "{printed}");
+    let sheet: RecoverySheet = fs::read_to_string(targets.path("nas.sheet"))?.parse()?;
+    ends(&second, &format!("WAIFU_BACKUP_TARGET_NAS_PASSWORD={}", sheet.password), &apply, 0)?;
+    has_content(&second, &targets, "former").await?;
+    assert!(ctl(&second, "export db")?.contains("expires: 30d\n"));
+    ends(&second, "", &format!("{apply} --exact --check"), 0).map(drop)
 }
 
 const SHOP: &str = "\
@@ -177,6 +215,11 @@ async fn exact_removes_what_the_files_lack() -> Result<()> {
     apply("", 0)?;
     apply("--exact --check", 0)?;
 
+    // A VM that cannot go keeps its forward and its schedule.
+    fs::write(&path, "vm: [{name: cache, running: false, start_after: [mail]}]\nforward: []\nsnapshot_schedule: []\n")?;
+    let printed = apply("--exact -l app=mail --dry-run", 8)?;
+    assert!(printed.contains("! vm mail") && !printed.contains("to delete"), "{printed}");
+
     let less = "vm: [{name: web, running: false, labels: {app: shop}}]\nforward: [{vm: web, ports: '8001:80'}]\nrule: []\nsnapshot_schedule: []\n";
     fs::write(&path, less)?;
     let printed = apply("--dry-run", 0)?;
@@ -198,6 +241,34 @@ async fn exact_removes_what_the_files_lack() -> Result<()> {
     assert!(printed.contains("kept: vm trial, vm vault;"), "{printed}");
     apply("--exact --check", 0)?;
     shows(&cluster, "net peer list", "laptop").await?;
+    fs::write(&path, SHOP)?;
+    assert!(apply("--dry-run", 0)?.contains("waifuctl undelete cache"));
     ctl(&cluster, "undelete cache")?;
     shows(&cluster, "net forward list", "6379").await
+}
+
+/// Answers a download with Ctrl-C for the process in a file.
+const INTERRUPTS: &str = "import os, signal, socket, sys
+server = socket.create_server(('', 8098))
+print('listening', flush=True)
+connection = server.accept()
+os.kill(int(open(sys.argv[1]).read()), signal.SIGINT)
+signal.pause()";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_deleted_after_ctrl_c() -> Result<()> {
+    let (cluster, dir) = (three_with_template().await?, tempfile::tempdir()?);
+    ctl(&cluster, "create -t disk -n web -m 64M -d 16M --no-start")?;
+    let (path, pid) = (dir.path().join("other.yaml"), dir.path().join("pid"));
+    let server = cluster.host(1).spawn("python3", ["-c", INTERRUPTS, text(&pid)])?;
+    wait("the server", async || server.log().contains("listening").then_some(())).await?;
+    fs::write(
+        &path,
+        "template: [{name: slow, url: 'http://192.0.2.1:8098/slow', sha256: SUM}]\nvm: []\n"
+            .replace("SUM", &"a".repeat(64)),
+    )?;
+    let noting_pid = format!(r#"sh -c 'echo $$ > {}; exec "$0" "$@"'"#, text(&pid));
+    let printed = ends(&cluster, &noting_pid, &format!("apply -f {} --exact --yes", text(&path)), 6)?;
+    assert!(printed.contains("- vm web") && printed.contains("the rest was not begun"), "{printed}");
+    shows(&cluster, "list", "stopped").await
 }

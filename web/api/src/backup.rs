@@ -40,6 +40,9 @@ pub struct Backup {
     pub vm_id: Option<VmId>,
     /// Whether it is of another VM than the one that has this name now, or of one that is gone.
     pub former: bool,
+    /// Whether its VM had another name then. Another cluster knows only that one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub renamed: bool,
     /// Whether another cluster made it, such as a copy of this one. It never expires here, and counts for no status.
     #[serde(default)]
     pub foreign: bool,
@@ -201,6 +204,10 @@ pub struct RestoreQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<String>)]
     pub to: Option<VmName>,
+    /// Without `to`: its name. By default it gets the last one that this cluster knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub name: Option<VmName>,
     /// If a VM has the name, stop and rename that one. It keeps its disks.
     #[serde(default)]
     pub over: bool,

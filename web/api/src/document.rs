@@ -74,6 +74,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>, format = Ipv4)]
             pub address: Option<Ipv4Addr>,
+                        /// The id of one of its backups. `apply --disks-from` needs it if the VM was renamed after the newest one.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(value_type = Option<String>)]
+            pub backup: Option<Sha256>,
             /// The time from its creation after which it is deleted, such as `2h`; or `never`. For an existing VM, only a value that
             /// puts its deletion off counts.
             #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -185,6 +189,7 @@ impl VmDocument {
                 template,
                 node: None,
                 address: None,
+                backup: None,
                 expires: None,
                 replica_every: None,
                 replica_node: None,

@@ -93,6 +93,9 @@ pub struct ObjectKind {
     pub may_change: bool,
     /// Whether they exist without being created, and cannot be deleted.
     pub is_given: bool,
+    /// Whether two clusters must not have the same one.
+    pub is_exclusive: bool,
+
     /// The JSON Schema of the fields. Its references lead into its own `$defs`.
     #[schema(value_type = Object)]
     pub schema: Value,

@@ -284,3 +284,40 @@ impl From<ApiToken> for ApiTokenCreate {
         Self { outside: (!is_default).then_some(token.outside), ..request }
     }
 }
+
+/// The options in which the `new` rights allow more than the `old` ones.
+pub fn widened(old: &ApiTokenCreate, new: &ApiTokenCreate) -> Vec<String> {
+    fn is_raised<T: Ord>(old: Option<T>, new: Option<T>) -> bool {
+        old.is_some_and(|old| new.is_none_or(|new| new > old))
+    }
+    fn has_more<T: PartialEq>(old: &[T], new: &[T]) -> bool {
+        new.iter().any(|one| !old.contains(one))
+    }
+    // The default is less strict than `--outside internet`, and stricter than `all`.
+    let reach = |rights: &ApiTokenCreate| match rights.reaches_scope() {
+        true => (Outside::Internet, false),
+        false => (rights.outside.unwrap_or_default(), true),
+    };
+    let has_more_vlans = new
+        .vlans
+        .iter()
+        .any(|(bridge, vlans)| old.vlans.get(bridge).is_none_or(|allowed| vlans.first_outside(allowed).is_some()));
+    // Without a scope, all bridges, devices and ports were allowed.
+    let had_scope = old.scope.is_some();
+    let options = [
+        ("--role", new.role > old.role),
+        ("--bridge", had_scope && (has_more(&old.bridges, &new.bridges) || has_more_vlans)),
+        ("--device", had_scope && has_more(&old.devices, &new.devices)),
+        ("--forward", had_scope && has_more(&old.forwards, &new.forwards)),
+        ("--outside", new.role != Role::Viewer && reach(new) < reach(old)),
+        ("--max-life", is_raised(old.max_life, new.max_life)),
+        ("--max-vms", is_raised(old.max_vms, new.max_vms)),
+        ("--max-cpus", is_raised(old.max_cpus, new.max_cpus)),
+        ("--max-memory", is_raised(old.max_memory, new.max_memory)),
+        ("--max-disk", is_raised(old.max_disk, new.max_disk)),
+    ];
+    let has = |key: &str, value: &str| new.scope.iter().flat_map(Labels::iter).any(|label| label == (key, value));
+    let lost = old.scope.iter().flat_map(Labels::iter).filter(|(key, value)| !has(key, value));
+    let lost = lost.map(|(key, value)| format!("--scope without {key}={value}"));
+    lost.chain(options.into_iter().filter(|(_, is_wider)| *is_wider).map(|(option, _)| option.to_owned())).collect()
+}

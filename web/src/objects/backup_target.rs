@@ -40,8 +40,10 @@ impl Served for BackupTargetSpec {
     }
 
     async fn complete(self, _: &Job<'_>, old: Option<&Self>) -> Result<Self> {
-        let password = self.password.or_else(|| old?.password.clone());
-        Ok(Self { password, rate: self.rate.or(Some(Size(DEFAULT_RATE))), ..self })
+        if old.is_some() {
+            needed("password", self.password.as_ref())?;
+        }
+        Ok(Self { rate: self.rate.or(Some(Size(DEFAULT_RATE))), ..self })
     }
 
     async fn put(&self, job: &mut Job<'_>, old: Option<&Self>) -> Result<()> {

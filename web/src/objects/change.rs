@@ -94,6 +94,8 @@ pub(super) async fn run<K: Served>(request: &Request) -> Result<Done<ObjectChang
             if problem.status >= 500 {
                 tracing::warn!(error = &failure as &dyn std::error::Error, "an object could not be changed");
             }
+            // A URL may be refused because it contains a password.
+            change.fields.retain(|field| field.new.as_ref().is_none_or(|new| !new.contains('@')));
             (change.problem, change.object) = (Some(problem), None);
         }
         change.notes.extend(job.notes);

@@ -38,13 +38,18 @@ impl<'a> Job<'a> {
 
     /// Proposes a command, or in a dry run asks its rules. A job can have each verb once.
     pub(super) async fn propose(&mut self, command: Command) -> Result<()> {
+        self.propose_step(command.verb(), command).await
+    }
+
+    /// The same for a verb that it has several times.
+    pub(super) async fn propose_step(&mut self, step: &str, command: Command) -> Result<()> {
         let consensus = &self.app.consensus;
         if self.dry_run {
             consensus.check_level(command.level()).map_err(ControlError::Propose)?;
             let actor = self.caller.actor.clone();
             propose::dry_run(consensus, &self.caller.scope, move |view| view.try_setting(&actor, &command)).await?;
         } else {
-            self.index = self.author(command.verb()).propose(consensus, command).await?.index;
+            self.index = self.author(step).propose(consensus, command).await?.index;
         }
         Ok(())
     }

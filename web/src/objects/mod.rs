@@ -163,6 +163,7 @@ pub(crate) fn kinds(caller: &Caller) -> Vec<ObjectKind> {
         may_read: entry.reads.check(caller).is_ok(),
         may_change: entry.writes.check(caller).is_ok(),
         is_given: row.info.is_given,
+        is_exclusive: row.info.is_exclusive,
         schema: object_schema(row),
         fields: row.fields(),
     };

@@ -1,6 +1,6 @@
 //! The settings of the cluster and of its nodes.
 
-use super::{Found, Job, Result, Served};
+use super::{Found, Job, Result, Served, needed};
 use crate::{app::App, auth::roles::Access, ops::windows::spell_zone, request::merge_patch::without, view};
 use waifud_api::{
     object::{ClusterSpec, CountMemory, NodeSpec},
@@ -42,6 +42,7 @@ impl Served for ClusterSpec {
     }
 
     async fn complete(mut self, job: &Job<'_>, old: Option<&Self>) -> Result<Self> {
+        needed("time_zone", self.time_zone.as_ref())?;
         let old_zone = old.and_then(|old| old.time_zone.clone());
         let mut new_zone = unless(self.time_zone, old_zone.clone());
         new_zone.iter_mut().try_for_each(|zone| spell_zone(job.app, zone))?;
@@ -52,14 +53,28 @@ impl Served for ClusterSpec {
     }
 
     async fn put(&self, job: &mut Job<'_>, old: Option<&Self>) -> Result<()> {
-        // A value in the command would replace those that single nodes have.
         let old = old.cloned().unwrap_or_default();
         let change = SettingsChange {
-            time_zone: unless(self.time_zone.clone(), old.time_zone),
+            time_zone: unless(self.time_zone.clone(), old.time_zone.clone()),
             running_only: unless(self.count_memory, old.count_memory).map(|count| count == CountMemory::Running),
             disk: unless(self.overcommit_disk, old.overcommit_disk),
         };
-        job.propose(Command::Host(HostCommand::Configure(None, change))).await
+        let nodes = job.app.consensus.read(|view| view.nodes()).await?;
+        job.propose(Command::Host(HostCommand::Configure(None, change.clone()))).await?;
+        // The command replaces the values that single nodes have, so they get them back.
+        for Node { id, host, .. } in nodes {
+            let Overcommit { running_only, disk } = host.overcommit;
+            let is_own = old.count_memory != Some(counted(running_only));
+            let own = SettingsChange {
+                time_zone: None,
+                running_only: change.running_only.and(is_own.then_some(running_only)),
+                disk: change.disk.and(unless(Some(disk), old.overcommit_disk)),
+            };
+            if own != SettingsChange::default() {
+                job.propose_step(&id.to_string(), Command::Host(HostCommand::Configure(Some(id), own))).await?;
+            }
+        }
+        Ok(())
     }
 }
 

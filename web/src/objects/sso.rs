@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use waifud_api::{
     object::{GroupRights, SsoSpec},
     sso::{SsoChanged, SsoUpdate},
+    token::widened,
 };
 use waifud_model::{
     scope::Scope,
@@ -50,6 +51,12 @@ impl Served for SsoSpec {
         for (position, rule) in (1..).zip(&new.rules) {
             let place = position as usize - 1;
             if rules.get(place) != Some(rule) {
+                let before = old.rules.iter().find(|other| other.group == rule.group).map(view::sso::rights);
+                let wider =
+                    before.map(|before| widened(&before, &view::sso::rights(rule))).unwrap_or_default().join(", ");
+                job.losses.extend(
+                    (!wider.is_empty()).then(|| format!("the people of {} are allowed more: {wider}", rule.group)),
+                );
                 rules.retain(|other| other.group != rule.group);
                 rules.insert(place, rule.clone());
                 steps.push((

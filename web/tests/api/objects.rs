@@ -309,6 +309,46 @@ async fn stored_secrets_do_not_follow_to_another_server() {
 }
 
 #[tokio::test]
+async fn values_without_a_default_cannot_be_removed_and_refusals_hide_passwords() {
+    let (cluster, _provider, examples) = start().await;
+    let node = &cluster.nodes[0];
+    put_all(node, &examples).await;
+    for (kind, fields) in [
+        ("cluster", json!({ "time_zone": null })),
+        ("backup_target", json!({ "name": "nas", "password": "" })),
+        ("backup_target", json!({ "name": "nas", "location": "rest:http://u:hush@nas.invalid/", "password": "wrong" })),
+    ] {
+        let tried = node.post(&format!("/api/v1/objects/{kind}"), &json!({ "put": [fields] }).to_string()).await;
+        assert!(
+            tried.json()["changes"][0]["problem"].is_object() && !tried.text().contains("hush"),
+            "{}",
+            tried.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn nodes_keep_their_own_values_when_those_of_the_cluster_change() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    put(node, "/api/v1/objects/node/n1", &json!({ "overcommit_disk": 3 })).await;
+    put(node, "/api/v1/objects/cluster/default", &json!({ "overcommit_disk": 4, "count_memory": "running" })).await;
+    assert_eq!(node.get("/api/v1/objects/node/n1").await.json()["spec"], json!({ "name": "n1", "overcommit_disk": 3 }));
+}
+
+#[tokio::test]
+async fn more_rights_for_a_group_count_as_a_loss() {
+    let cluster = Cluster::start(1).await;
+    let (node, path) = (&cluster.nodes[0], "/api/v1/objects/sso/default");
+    let rules = |role: &str| json!({ "rules": [{ "group": "web", "role": role }] });
+    put(node, path, &rules("viewer")).await;
+    assert_eq!(
+        put(node, path, &rules("admin")).await.json()["losses"],
+        json!(["the people of web are allowed more: --role"])
+    );
+}
+
+#[tokio::test]
 async fn rules_of_single_sign_on_keep_their_order() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];

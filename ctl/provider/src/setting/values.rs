@@ -96,7 +96,7 @@ impl Setting {
         state
     }
 
-    /// Whether an attribute of a state fits an object, as far as that can be seen without asking the cluster.
+    /// Whether an attribute of a state fits an object. It does not ask the cluster.
     pub(super) fn may_match(&self, found: &object::Object, prior: &Object, name: &str) -> bool {
         let is_stored = found.secrets.iter().any(|secret| secret == name) || found.spec.0.contains_key(name);
         self.is_hidden(name) && is_stored == (prior[name] != "")

@@ -51,7 +51,7 @@ static FIELDS: LazyLock<Vec<Attribute>> = LazyLock::new(|| {
         ),
         Attribute::field("disk_pools", MAP, "The pools of the disks in `disks`. An existing disk is moved there."),
     ];
-    schema::of_document("vm", own.into(), &["user_data_file", "network_config_file", "ssh_key_files"])
+    schema::of_document("vm", own.into(), &["user_data_file", "network_config_file", "ssh_key_files", "backup"])
 });
 
 pub(super) fn attributes() -> Vec<Attribute> {

@@ -66,7 +66,7 @@ fn example() -> Plan {
             notes: vec![],
         },
     ];
-    let mut plan = Plan { left_over: Vec::new(), lacks_secrets: false, steps };
+    let mut plan = Plan { steps, ..Plan::default() };
     plan.sort();
     plan
 }

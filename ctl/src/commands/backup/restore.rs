@@ -57,7 +57,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     if let Some(name) = args.undo {
         return undo(context, &name, no_start, dry_run).await;
     }
-    let query = RestoreQuery { over: to.is_none(), to, node, pool, stopped: no_start, dry_run: false };
+    let query = RestoreQuery { name: None, over: to.is_none(), to, node, pool, stopped: no_start, dry_run: false };
     let Some(choice) = backup else { return lost(context, from_node, &query, dry_run).await };
     let backup = choice.find(context).await?;
     let plan = show_plan(context, &backup, &query).await?;

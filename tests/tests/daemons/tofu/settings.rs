@@ -249,7 +249,7 @@ async fn removed_attributes_return_to_their_defaults() -> Result<()> {
     write("", "")?;
     tofu.apply("2 changed")?;
     let now = vm(&cluster, "db").await?;
-    assert!(now.autostart && now.labels.is_empty() && now.description.to_string() == "mine", "{now:?}");
+    assert!(now.autostart && now.labels.is_empty() && now.description.as_str() == "mine", "{now:?}");
     assert!(now.protected && now.user_data.is_some() && now.hardware.disks.len() == 1, "{now:?}");
     assert_eq!(settings().await?, (Some(5), false));
 

@@ -84,7 +84,7 @@ pub struct Row {
     /// Checks the fields of an object, and returns its name.
     pub read: fn(&Value) -> Result<String, serde_path_to_error::Error<serde_json::Error>>,
     /// Its schema, and adds those that it refers to.
-    pub schema: fn(&mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema>,
+    pub schema: fn(&mut NamedSchemas) -> RefOr<Schema>,
 }
 
 impl Row {
@@ -106,3 +106,5 @@ impl Row {
         refusal.iter().flat_map(|text| text.split('`').skip(3).step_by(2)).map(str::to_owned).collect()
     }
 }
+
+type NamedSchemas = Vec<(String, RefOr<Schema>)>;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use waifud_model::{hardware::TimeZone, labels::Labels, name::NodeName};
 
-/// The settings of the cluster. A change of `count_memory` or `overcommit_disk` also changes all nodes.
+/// The settings of the cluster. Nodes follow its `count_memory` and `overcommit_disk`, unless they have other values.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSpec {

@@ -47,6 +47,7 @@ pub fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
         id,
         target,
         former: of.is_some() && vm.is_none_or(|vm| vm.phase == Phase::Deleting),
+        renamed: of.as_ref().zip(vm).is_some_and(|(of, vm)| of.name != *vm.last_name()),
         vm_id: of.as_ref().map(|of| vm.map_or(of.vm, |vm| vm.id)),
         vm: of.map(|of| vm.map_or(of.name, |vm| vm.last_name().clone())),
         node,

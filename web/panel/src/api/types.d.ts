@@ -9,7 +9,7 @@ declare namespace Api {
   type ApiTokenCreated = { "info": ApiToken; "token": string };
   type Arch = ("x86_64" | "aarch64");
   type AuditEntry = { "actor": Actor; "at": Time; "command": string; "effects": Effect[]; "index": number; "person"?: string; "role": Role; "token"?: string };
-  type Backup = { "added": number; "booted_at"?: Time; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
+  type Backup = { "added": number; "booted_at"?: Time; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "renamed"?: boolean; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
   type BackupEntry = { "kind": string; "name": string; "size": number };
   type BackupSchedule = { "at"?: string; "cluster"?: boolean; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "target"?: string; "verify_at"?: string; "vm"?: string };
   type BackupStatus = { "booted_at"?: Time; "every"?: string; "failure"?: string; "left_out"?: string[]; "lost"?: string; "newest"?: Backup; "next_at"?: Time; "node"?: string; "passed_over"?: string; "state": string; "unreachable"?: string; "verified_at"?: Time; "vm"?: string };
@@ -109,7 +109,7 @@ declare namespace Api {
   type ObjectChange = { "action": ObjectAction; "fields": FieldChange[]; "losses": string[]; "name": string; "notes": string[]; "object"?: ClusterObject; "problem"?: Problem; "revision": string };
   type ObjectChanges = { "changes": ObjectChange[]; "others": ClusterObject[] };
   type ObjectHistory = { "created_at"?: Time; "deleted_at"?: Time; "events": Event[]; "subject": Subject };
-  type ObjectKind = { "fields": string[]; "is_given": boolean; "keys": string[]; "kind": string; "may_change": boolean; "may_read": boolean; "schema": Record<string, unknown>; "secrets": string[]; "texts": string[]; "title": string };
+  type ObjectKind = { "fields": string[]; "is_exclusive": boolean; "is_given": boolean; "keys": string[]; "kind": string; "may_change": boolean; "may_read": boolean; "schema": Record<string, unknown>; "secrets": string[]; "texts": string[]; "title": string };
   type ObjectSpec = Record<string, unknown>;
   type Obstacle = { "remedy": string; "why": string };
   type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };

@@ -182,5 +182,5 @@ export function documentOf(kind, object) {
     const value = specOf(object)[name];
     return value == null ? [] : `${name}: ${yamlValue(value)}\n`;
   });
-  return `kind: ${kind.kind}\n${rows.join("")}`;
+  return `kind: ${kind.kind}\n${rows.join("")}${kind.is_exclusive ? "exclusive: true\n" : ""}`;
 }

@@ -108,7 +108,7 @@ pub(crate) async fn plan(
     // After a restore was undone, the list knows better than the target whose backup it is.
     let refiled = backup.guest().filter(|guest| *guest != was.guest_id());
     was.history.identity = refiled.map(|id| Identity { id, mac: was.mac }).or(was.history.identity);
-    let (original, to) = (was.clone(), query.to.clone());
+    let (original, to) = (was.clone(), query.to.clone().or(query.name.clone()));
     let Surroundings { name, holder, present, has_cd, version } =
         app.consensus.read(move |view| Surroundings::read(view, &original, to)).await?;
     let holder = holder.filter(|_| query.over);
