@@ -199,12 +199,15 @@ impl<'a> Network<'a> {
     pub(super) async fn plan_others(&self, context: &Context, plan: &mut Plan) -> Result<(), Failure> {
         let refused = plan.steps.iter().filter(|step| matches!(step.action, Action::Cannot { .. }));
         let refused: BTreeSet<_> = refused.map(|step| step.object.clone()).collect();
+        let leaves_out =
+            plan.steps.iter().any(|step| step.object.kind == "forward" && matches!(step.action, Action::LeftOut));
         let openings = Openings::of(&self.wanted_forwards);
         for OtherForward { forward, wanted, is_shared, goes } in self.other_forwards() {
             let request = forward.request();
             let target = requested_target(&request);
             let object = Object::forward(&forward.opening);
-            let is_replaced = wanted.iter().all(|one| !refused.contains(&Object::forward(one.opening())));
+            let is_replaced = wanted.iter().all(|one| !refused.contains(&Object::forward(one.opening())))
+                && !(leaves_out && forward.at.is_some());
             if wanted.is_empty() && !goes {
                 plan.left_over.push(object);
                 continue;

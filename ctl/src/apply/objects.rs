@@ -26,7 +26,7 @@ pub(crate) struct Setting {
     pub(super) fields: Vec<Field>,
     pub(super) losses: Vec<Loss>,
     name: String,
-    spec: ObjectSpec,
+    pub(super) spec: ObjectSpec,
     /// What the plan has seen; empty if that does not count.
     revision: String,
     exact: bool,
@@ -185,7 +185,7 @@ pub(super) async fn plan_others(
     let query = ObjectQuery { dry_run: true, exact: false };
     let changes = context.value(context.client.change_objects(row.info.kind, &batch, query).await?).changes;
     let is_refused = |step: &Step| step.object.kind == row.info.kind && matches!(step.action, Action::Cannot { .. });
-    let lacks_successor = row.info.after_vms && plan.steps.iter().any(is_refused);
+    let lacks_successor = plan.steps.iter().any(is_refused);
     // A VM may give up its device first.
     let frees = plan.steps.iter().any(|step| matches!(step.action, Action::Change { .. } | Action::Delete { .. }));
     for ObjectChange { name, revision, notes, losses: texts, problem, .. } in changes {

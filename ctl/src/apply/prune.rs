@@ -50,13 +50,25 @@ pub(super) async fn plan(
         network.labels.remove(&vm.name);
     }
     let needs = Vec::from_iter(others.iter().map(|vm| needed_by(vm, named, network)));
+    let is_refused = |step: &&Step| step.object.kind == "vm" && matches!(step.action, Action::Cannot { .. });
+    let successor = plan
+        .steps
+        .iter()
+        .filter(is_refused)
+        .map(|step| step.object.name.clone())
+        .find(|name| !names.contains(name.as_str()));
     let mut unneeded = Vec::new();
     for (vm, need) in others.into_iter().zip(needs) {
-        let Some(need) = need else {
+        let replaced = successor.as_ref().map(|new| {
+            format!(
+                "the new VM {new} is refused, which may be meant to take its place; for a new name, use waifuctl rename"
+            )
+        });
+        let Some(why) = need.map(|need| format!("{need}; is a file missing?")).or(replaced) else {
             unneeded.push(vm);
             continue;
         };
-        let why = format!("{need}; is a file missing?");
+
         plan.steps.push(Step::undeletable(Object::vm(&vm.name), &why, Exit::Conflict));
         network.labels.insert(vm.name.clone(), vm.labels.clone());
         network.spared.insert(vm.name.clone());

@@ -4,10 +4,11 @@
 
 use super::{
     execute,
+    objects::Setting,
     plan::{Action, Object, Plan, Step},
     read::WantedVm,
     show::NAMED_MAX,
-    survey::step_for,
+    survey::{describe, step_for},
 };
 use crate::{
     context::Context,
@@ -20,6 +21,7 @@ use waifud_api::{
     backup::{Backup, BackupsQuery, RestoreQuery, Restored},
     document::is_no_template,
     exit::Exit,
+    object::{ObjectBatch, ObjectQuery},
     vm::Vm,
     vm_change::{ExpiryChange, VmUpdate},
 };
@@ -54,10 +56,14 @@ impl Backups {
         if context.value(context.client.backup_targets().await?).iter().any(|known| known.name == *target) {
             Self::read(context, target, new).await
         } else if let Some(step) = plan.steps.iter().find(|step| step.object == object) {
-            if let Action::Cannot { why, exit, .. } = &step.action {
-                let message =
-                    format!("the backup target {target} cannot be added, so nothing was changed: {}", why.join("; "));
-                return Err(Failure::Ended { exit: *exit, message, hint: None });
+            let refusal = match &step.action {
+                Action::Cannot { why, exit, .. } => Some((*exit, why.join("; "))),
+                Action::Setting(setting) => lacks_repository(context, setting).await?,
+                _ => None,
+            };
+            if let Some((exit, why)) = refusal {
+                let message = format!("the backup target {target} cannot be read, so nothing was changed: {why}");
+                return Err(Failure::Ended { exit, message, hint: None });
             }
             Ok(Self { target: target.clone(), all: None, unclaimed: BTreeSet::new() })
         } else {
@@ -68,11 +74,12 @@ impl Backups {
 
     /// Fails if it lists no backup, because every VM would then begin with empty disks.
     pub(super) async fn read(context: &Context, target: &TargetName, new: &NewVms) -> Result<Self, Failure> {
+        // The other cluster may just have made its last backups.
+        wait::job(context, context.client.relist_backup_target(target)).await?;
         let mut all = context.value(context.client.backups(&BackupsQuery::default()).await?);
         all.retain(|backup| backup.target == *target && backup.vm.is_some() && !backup.deleting);
         if all.is_empty() {
-            let remedy =
-                format!("check its location, and let it list them again: waifuctl backup target prune {target}");
+            let remedy = "check its location: waifuctl backup target list";
             return Err(Failure::ended(Exit::NotFound, format!("the target {target} lists no backup of a VM"), remedy));
         }
         // A VM whose document names a backup has those of that VM, whatever their name is, and no others.
@@ -155,6 +162,16 @@ impl Backups {
         let step = step_for(context, wanted, Some(vm)).await?;
         finish(context, &name, step, "it is restored and stopped, but differs from its document").await
     }
+}
+
+/// An empty location, such as a share that is not mounted yet, would get a new repository. A target that is only read gets none.
+async fn lacks_repository(context: &Context, target: &Setting) -> Result<Option<(Exit, String)>, Failure> {
+    let mut spec = target.spec.clone();
+    spec.0.insert("read_only".to_owned(), true.into());
+    let (batch, query) =
+        (ObjectBatch { put: vec![spec], ..ObjectBatch::default() }, ObjectQuery { dry_run: true, exact: false });
+    let tried = context.value(context.client.change_objects(target.row.info.kind, &batch, query).await?);
+    Ok(tried.changes.into_iter().find_map(|change| change.problem).map(|problem| (problem.exit(), describe(&problem))))
 }
 
 /// Takes a step that the plan has not shown, unless it would need a question.

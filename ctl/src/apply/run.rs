@@ -168,8 +168,8 @@ impl Run<'_> {
                 let sent = rules::send(context, &rules::request(&steps)).await;
                 all(sent.map(|()| None).map_err(|failure| report_failure(context, &first.object, &failure)))
             }
-            Action::Setting(setting)
-                if effect == Effect::Delete && setting.row.info.after_vms && self.failed_kinds.contains(kind) =>
+            Action::Setting(_) | Action::Delete { .. }
+                if effect == Effect::Delete && self.failed_kinds.contains(kind) =>
             {
                 steps.iter().map(|step| fail(&step.object, &format!("it stays, because {WITHOUT_SUCCESSOR}"))).collect()
             }
@@ -212,7 +212,9 @@ impl Run<'_> {
                 join_all(steps.into_iter().map(one)).await
             }
         };
-        if effect < Effect::Delete && ends.iter().any(Result::is_err) {
+        // A change of one VM replaces no other.
+        let may_replace = effect < Effect::Delete && !(kind == "vm" && effect == Effect::Change);
+        if may_replace && ends.iter().any(Result::is_err) {
             self.failed_kinds.insert(kind);
         }
         ends

@@ -117,6 +117,12 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         take_over: args.take_over,
         disks_from: args.disks_from.clone(),
     };
+    let unmentioned = Vec::from_iter(waifud_api::document::kinds().filter(|kind| !wanted.mentioned.contains(kind)));
+    if let Some(first) = unmentioned.first().filter(|_| args.exact && args.check && args.label.is_empty()) {
+        let all = unmentioned.join(", ");
+        context
+            .hint(&format!("not compared, because no file mentions them: {all}; to require none, write {first}: []"));
+    }
     let count = wanted.vms.len() + wanted.forwards.len() + wanted.rules.len() + wanted.objects.len();
     let phase =
         (count > MANY).then(|| context.progress.phase(&format!("comparing {count} documents with the cluster")));

@@ -74,6 +74,7 @@ impl Kept {
                 version
             }
             (&Method::GET, ["net", "forwards"]) => json!(self.forwards),
+            (&Method::GET, ["backups"]) => json!([]),
             (&Method::POST, ["net", "forwards"]) => return self.add_forward(body(), trial),
             (&Method::DELETE, ["net", "forwards", id]) => {
                 self.forwards.retain(|forward| forward["id"] != *id);

@@ -163,6 +163,20 @@ async fn vms_that_were_renamed_after_their_backups_get_their_own_disks() -> Resu
     let targets = BackupTargets::new()?;
     let first = with_vm(three().await?, &targets).await?;
     add_target(&first, &targets, "nas", &format!("{} --yes", targets.text("nas")))?;
+    // The second cluster lists the target before the backups are made.
+    let (dir, second) = (targets.path("files"), three().await?);
+    let sheet: RecoverySheet = fs::read_to_string(targets.path("nas.sheet"))?.parse()?;
+    let (apply, password) = (format!("apply -f {} --disks-from nas", text(&dir)), "WAIFU_BACKUP_TARGET_NAS_PASSWORD");
+    let right = format!("{password}={}", sheet.password);
+    export(&first, &dir)?;
+    let (status, printed) = run(&second, &format!("{password}=wrong"), &apply)?;
+    assert!(status != 0 && printed.contains("nothing was changed"), "{printed}");
+    let unmounted =
+        format!("[backup_target]\nname = 'nas'\nlocation = '{}'\n[[vm]]\nname = 'db'\n", targets.text("empty"));
+    fs::write(targets.path("unmounted.toml"), unmounted)?;
+    let (status, printed) = run(&second, "", &format!("apply -f {} --disks-from nas", targets.text("unmounted.toml")))?;
+    assert!(status != 0 && printed.contains("nothing was changed") && !targets.path("empty").exists(), "{printed}");
+    ends(&second, &right, &format!("apply -f {}/backup_target.nas.yaml", text(&dir)), 0)?;
     for line in [
         "create -t disk -n next -m 64M -d 16M --no-start --expires 30d",
         "backup create next",
@@ -172,13 +186,8 @@ async fn vms_that_were_renamed_after_their_backups_get_their_own_disks() -> Resu
     ] {
         ctl(&first, line)?;
     }
-    let (dir, second) = (targets.path("files"), three().await?);
     export(&first, &dir)?;
-    let apply = format!("apply -f {} --disks-from nas", text(&dir));
-    let (status, printed) = run(&second, "WAIFU_BACKUP_TARGET_NAS_PASSWORD=wrong", &apply)?;
-    assert!(status != 0 && printed.contains("nothing was changed"), "{printed}");
-    let sheet: RecoverySheet = fs::read_to_string(targets.path("nas.sheet"))?.parse()?;
-    ends(&second, &format!("WAIFU_BACKUP_TARGET_NAS_PASSWORD={}", sheet.password), &apply, 0)?;
+    ends(&second, "", &apply, 0)?;
     has_content(&second, &targets, "former").await?;
     assert!(ctl(&second, "export db")?.contains("expires: 30d\n"));
     ends(&second, "", &format!("{apply} --exact --check"), 0).map(drop)
@@ -219,6 +228,10 @@ async fn exact_removes_what_the_files_lack() -> Result<()> {
     fs::write(&path, "vm: [{name: cache, running: false, start_after: [mail]}]\nforward: []\nsnapshot_schedule: []\n")?;
     let printed = apply("--exact -l app=mail --dry-run", 8)?;
     assert!(printed.contains("! vm mail") && !printed.contains("to delete"), "{printed}");
+
+    // Nor does it go for one that is refused.
+    fs::write(&path, "vm: [{name: post, labels: {app: mail}}]\n")?;
+    assert!(apply("--exact -l app=mail --yes", 7)?.contains("waifuctl rename"));
 
     let less = "vm: [{name: web, running: false, labels: {app: shop}}]\nforward: [{vm: web, ports: '8001:80'}]\nrule: []\nsnapshot_schedule: []\n";
     fs::write(&path, less)?;

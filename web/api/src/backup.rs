@@ -227,6 +227,16 @@ pub struct RestoreQuery {
     pub dry_run: bool,
 }
 
+/// The query of `POST /backup-targets/{name}/prune`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct PruneQuery {
+    /// Only list its backups again.
+    #[serde(default)]
+    pub list_only: bool,
+}
+
 /// The query of `POST /vms/{name}/undo-restore`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

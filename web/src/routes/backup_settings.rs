@@ -24,7 +24,8 @@ use axum::{
 use http::{HeaderMap, StatusCode, header};
 use waifud_api::{
     backup::{
-        BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifyQuery, NotifySettings, RecoverySheet,
+        BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifyQuery, NotifySettings, PruneQuery,
+        RecoverySheet,
     },
     snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
 };
@@ -106,16 +107,20 @@ pub(super) async fn confirm(
 
 /// List the backups of a target again, and free the space of deleted ones. This also happens once a day.
 #[utoipa::path(post, path = "/api/v1/backup-targets/{name}/prune", tag = "backups", operation_id = "prune_backup_target",
-    params(("name" = String, Path)), responses((status = 200, body = BackupTarget)))]
+    params(("name" = String, Path), PruneQuery), responses((status = 200, body = BackupTarget)))]
 pub(super) async fn prune(
     Operator(caller): Operator,
     request: OwnerRequest,
     Path(name): Path<TargetName>,
+    Query(PruneQuery { list_only }): Query<PruneQuery>,
 ) -> Result<Response, Failure> {
     let by = caller.actor.clone();
     let work = async move |app: App| {
-        let (freed, is_cramped) =
-            app.backup_targets.prune(&backup::target(&app, Some(name.clone())).await?, by).await?;
+        let target = backup::target(&app, Some(name.clone())).await?;
+        let (freed, is_cramped) = match list_only {
+            true => app.backup_targets.sync(&target).await.map(|()| Default::default())?,
+            false => app.backup_targets.prune(&target, by).await?,
+        };
         let done = settings::shown(&app, Done::unchanged(&app.consensus, ()), name).await?;
         let warning = "the target has no room to rewrite partly used files; free some space there, and prune again";
         let done = done.map(|target| BackupTarget { freed: Some(freed), ..target });

@@ -193,7 +193,9 @@ fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
 
 fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
     // stdin has no file extension, so TOML is recognised by the header of a list.
-    let listed = |line: &str| kinds().any(|kind| line.trim_end() == format!("[[{kind}]]"));
+    let listed = |line: &str| {
+        kinds().any(|kind| [format!("[[{kind}]]"), format!("[{kind}]")].contains(&line.trim_end().to_owned()))
+    };
     let is_toml = match path.extension() {
         Some(ending) => ending.eq_ignore_ascii_case("toml"),
         None => text.lines().any(listed),
@@ -209,7 +211,9 @@ fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
 fn within(name: &str, dir: &Path, tree: Tree, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
     use serde_json::Value;
     let is_lists = |map: &&serde_json::Map<String, Value>| {
-        !map.contains_key("kind") && !map.is_empty() && map.values().all(Value::is_array)
+        !map.contains_key("kind")
+            && !map.is_empty()
+            && map.iter().all(|(key, value)| value.is_array() || value.is_object() && kinds().any(|kind| kind == key))
     };
     let lists = tree.value.as_object().filter(is_lists);
     wanted.mentioned.extend(kinds().filter(|kind| lists.is_some_and(|lists| lists.contains_key(*kind))));
@@ -226,6 +230,12 @@ fn within(name: &str, dir: &Path, tree: Tree, wanted: &mut Wanted, faults: &mut 
         Value::Object(map) if lists.is_some() => {
             for (kind, list) in map {
                 let lists = tree.part(kind, list.clone());
+                // TOML's `[alerts]`.
+                if list.is_object() {
+                    one(lists, Some(kind));
+                    continue;
+                }
+
                 for (n, item) in list.as_array().into_iter().flatten().enumerate() {
                     one(lists.part(&n.to_string(), item.clone()), Some(kind));
                 }

@@ -10,8 +10,8 @@ use super::{
 use crate::{
     backup::{
         Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget,
-        BackupTargetQuery, BackupTargetSet, BackupsQuery, NotifyQuery, NotifySettings, RecoverySheet, RestoreQuery,
-        Restored, UndoRestoreQuery, VerifyQuery,
+        BackupTargetQuery, BackupTargetSet, BackupsQuery, NotifyQuery, NotifySettings, PruneQuery, RecoverySheet,
+        RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
     },
     paths,
     snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
@@ -133,6 +133,12 @@ impl Client {
     /// Lists the backups of a target again, and frees the space of deleted ones.
     pub async fn prune_backup_target(&self, name: &TargetName) -> Result<Answer<BackupTarget>, ClientError> {
         self.post_job(paths::backup(paths::BACKUP_TARGET_PRUNE, name)).await
+    }
+
+    /// Only lists them again.
+    pub async fn relist_backup_target(&self, name: &TargetName) -> Result<Answer<BackupTarget>, ClientError> {
+        let path = paths::backup(paths::BACKUP_TARGET_PRUNE, name);
+        self.post_job(paths::queried(&path, &PruneQuery { list_only: true })).await
     }
 
     pub async fn backup_schedules(&self) -> Result<Answer<Vec<BackupSchedule>>, ClientError> {
