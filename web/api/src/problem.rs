@@ -437,6 +437,7 @@ mod tests {
             no_such_task       404 3
             no_such_rule       404 3
             no_such_forward    404 3
+            no_such_object     404 3
             no_such_snapshot   404 3
             no_such_backup     404 3
             too_many_snapshots 409 7
