@@ -188,9 +188,10 @@ impl Finder {
         self.difference.update.cpus = self.differs("cpus", document.cpus.as_ref(), &vm.cpus);
         let memory = document.memory.map(|size| size.0);
         self.difference.update.memory = self.differs("memory", memory.as_ref(), &vm.memory);
-        let limit = |most: Option<ByteSize>| most.or(memory).unwrap_or(vm.memory);
+        let is_same_limit =
+            |wanted: Option<ByteSize>| wanted.is_none() && vm.hardware.memory_max == Some(memory.unwrap_or(vm.memory));
         let wanted = document.memory_max.map(|most| most.map(|size| size.0));
-        if let Some(wanted) = wanted.filter(|wanted| limit(*wanted) != limit(vm.hardware.memory_max)) {
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != vm.hardware.memory_max && !is_same_limit(*wanted)) {
             self.field("memory_max", shown(vm.hardware.memory_max), shown(wanted));
             self.difference.update.memory_max = Some(wanted);
         }

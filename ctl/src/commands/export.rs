@@ -30,6 +30,7 @@ use waifud_api::{
 };
 use waifud_model::{
     digest::Sha256,
+    hardware::GuestOs,
     ids::VmId,
     labels::{Label, Labels},
     level,
@@ -131,8 +132,10 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         if args.all {
             // The cluster does not record whether a person has chosen it, and others may have noted it in any case.
             document.address = Some(vm.ip);
-            // A new VM would get room to grow.
-            document.memory_max.get_or_insert(document.memory);
+            // A new VM would get room to grow, except for Windows. TOML has no `null`.
+            if document.os != Some(GuestOs::Windows) && !args.toml {
+                document.memory_max.get_or_insert(None);
+            }
             // An upstream has only its newest image, and the name alone matches every version.
             let follows = |name: &TemplateName| templates.iter().any(|one| one.name == *name && one.upstream.is_some());
             let cds = [&mut document.cd, &mut document.drivers_cd].into_iter().flatten().flatten();

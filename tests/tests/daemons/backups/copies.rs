@@ -74,7 +74,7 @@ async fn only_the_original_acts_and_it_stays_protected() -> Result<()> {
     assert_eq!([acts(&cluster, "db").await?, acts(&cluster, "db-old").await?], [[true; 2], [false; 2]]);
     std::fs::write(targets.path("db.yaml"), "kind: vm\nname: db\ntemplate: disk\n")?;
     let plan = ctl(&cluster, &format!("apply -f {} --prune -l app=db --yes", targets.text("db.yaml")))?;
-    assert!(!plan.contains("db-old"), "{plan}");
+    assert!(plan.contains("kept: vm db-old") && !plan.contains("- vm"), "{plan}");
 
     for line in ["backup create db", "backup create db-old", "set db --net-rate 1M", "set db-old --expires 1d"] {
         ctl(&cluster, line)?;

@@ -115,7 +115,7 @@ pub(crate) fn has_same_vms(cluster: &Cluster, release: &Path) -> Result<()> {
             "generation_id: false",
             "expires: ",
             "address: ",
-            "memory_max: ",
+            "memory_max: null",
             "exclusive: ",
             "keep: ",
             "manual_refresh: ",
