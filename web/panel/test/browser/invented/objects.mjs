@@ -10,7 +10,7 @@ export const inventKind = (kind, title, properties, others = {}) => ({
   texts: [],
   may_read: true,
   may_change: true,
-    is_given: false,
+  is_given: false,
   is_exclusive: false,
   schema: { description: `The settings of the kind \`${kind}\`.`, properties },
   fields: Object.keys(properties),
