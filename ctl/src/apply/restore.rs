@@ -34,7 +34,7 @@ use waifud_model::{
 /// The names of the VMs to create, each with the backup that its document names.
 pub(super) type NewVms = BTreeMap<VmName, Option<Sha256>>;
 
-/// The intact backups of VMs in a target, oldest first.
+/// The backups of VMs in a target, also damaged ones.
 #[derive(Debug)]
 pub(super) struct Backups {
     pub(super) target: TargetName,

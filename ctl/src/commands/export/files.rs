@@ -14,6 +14,7 @@ use std::{
     path::Path,
 };
 use waifud_api::{document::Document, exit::Exit};
+use waifud_common::files;
 
 /// The first line of a file. One without it is a person's own, and is never replaced.
 const MARK: &str = "# The next waifuctl export replaces this file.";
@@ -29,11 +30,10 @@ pub(super) fn write(context: &Context, args: &Args, dir: &Path, documents: &[Doc
         let path = dir.join(format!("{}.{}", export::file_stem(document), if args.toml { "toml" } else { "yaml" }));
         let text = format!("{mark}\n{}", text(args, std::slice::from_ref(document))?);
         others.remove(&path);
-        match fs::read(&path) {
-            Ok(old) if old == text.as_bytes() => continue,
-            Ok(old) => check_replaceable(&path, &String::from_utf8_lossy(&old), mark)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(fault(&path, &error)),
+        match files::read(&path).map_err(|error| fault(&path, &error))? {
+            Some(old) if old == text.as_bytes() => continue,
+            Some(old) => check_replaceable(&path, &String::from_utf8_lossy(&old), mark)?,
+            None => {}
         }
         changed.push((path, text));
     }
