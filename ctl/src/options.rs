@@ -34,7 +34,7 @@ pub(crate) struct Global {
     /// Do not wait for completion; print how to follow the operation
     #[arg(long, global = true)]
     pub(crate) no_wait: bool,
-    /// How long to wait for completion: 90s, 5m, 1h [default: 5m]
+    /// How long to wait for completion: 90s, 5m, 1h [default: 5m; no limit for tasks such as backups]
     #[arg(long, value_name = "TIME", value_parser = parse_span, global = true)]
     pub(crate) timeout: Option<Duration>,
     /// Print only results and errors

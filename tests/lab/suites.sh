@@ -50,7 +50,7 @@ moving_tests=(further:: growth:: moves:: move_faults:: replicas:: reboots::)
 
 suite guests always 20
 guests() {
-	local others=(life:: leases:: ceph:: datasources:: panel:: windows:: "${moving_tests[@]}")
+	local others=(life:: boot_tests:: leases:: ceph:: datasources:: panel:: windows:: "${moving_tests[@]}")
 	with_guests "${others[@]/#/--skip=}"
 }
 
@@ -70,6 +70,9 @@ alerts() { tests/lab/contract.sh alerts; }
 suite moving slow 20 node/vms/src/{moves,replicas} $libvirt/{memory,migration}.rs \
 	tests/tests/guests/{further,growth,moves,move_faults,reboots,replicas}.rs
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
+
+suite boot_tests slow 10 node/vms/src/backups/trial.rs node/hypervisor/src/libvirt/trial.rs tests/tests/guests/boot_tests.rs
+boot_tests() { with_guests boot_tests::; }
 
 suite leases slow 15 node/vms/src/leases node/net/src/lease.rs tests/tests/guests/leases.rs
 leases() { with_guests leases::; }

@@ -3,13 +3,19 @@
 //! A target's repository is the truth about its backups. The state has a list of them, so that lists, schedules and
 //! monitoring work while a target is away.
 
+mod boot_test;
 mod command;
 mod damage;
 mod policy;
+mod safeguards;
 
+pub use boot_test::{BOOTS_WITHIN, BootOutcome, BootTest, BootTimes, last_boot_test, to_boot};
 pub use command::{BackupCommand, Replaced, RestoreVm, UndoRestore, Verdict};
 pub use damage::Damage;
-pub use policy::{Coverage, VERIFY_EVERY, coverage, expired, heir, newest, next_order, scheduled_at, to_verify};
+pub use policy::{
+    Coverage, VERIFY_EVERY, coverage, expired, heir, newest, next_order, scheduled_at, to_copy, to_verify,
+};
+pub use safeguards::Safeguards;
 
 use crate::{
     digest::Sha256,
@@ -104,9 +110,22 @@ pub struct Backup {
     /// Whether another cluster made it, or another [history](Lineage) of this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub foreign: bool,
+    /// For a copy: the backup that was made of the VM, which may be gone. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<Sha256>,
 }
 
 impl Backup {
+    /// The same for a backup and all its copies.
+    pub fn original(&self) -> Sha256 {
+        self.copy_of.unwrap_or(self.id)
+    }
+
+    /// Sorts backups, the oldest first. An original counts as newer than its copies, so restores prefer it.
+    pub const fn rank(&self) -> (u64, bool, Sha256) {
+        (self.order, self.copy_of.is_none(), self.id)
+    }
+
     /// The guest that it is of; none for the cluster's state.
     pub fn guest(&self) -> Option<VmId> {
         self.of.as_ref().map(|of| of.guest)
@@ -158,6 +177,9 @@ pub struct Proof {
     /// When an earlier backup that has expired was last verified. Otherwise each expiry would make a check due.
     pub earlier_verified_at: Option<Timestamp>,
     pub earlier_booted_at: Option<Timestamp>,
+    /// Its last boot test, or that of an earlier backup that has expired. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_test: Option<BootTest>,
 }
 
 impl Proof {
@@ -198,9 +220,24 @@ pub struct BackupSchedule {
     /// When the newest backup is verified, in place of once a week.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_at: Option<Times>,
+    /// When the newest backup of each VM is booted for a test. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_test: Option<BootTimes>,
+    /// The target that gets copies of its backups. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_to: Option<TargetName>,
 }
 
 impl BackupSchedule {
+    pub fn safeguards(&self) -> Safeguards {
+        Safeguards { boot_test: self.boot_test, copy_to: self.copy_to.clone() }
+    }
+
+    /// Whether it makes or copies backups into this target.
+    pub fn writes_to(&self, target: &TargetName) -> bool {
+        self.target == *target || self.copy_to.as_ref() == Some(target)
+    }
+
     pub fn rule(&self, zone: &TimeZone) -> ScheduleRule {
         ScheduleRule::new(self.every, self.keep, self.at, self.verify_at, zone)
     }

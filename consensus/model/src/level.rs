@@ -5,7 +5,7 @@
 //! one at a time, and never lowered.
 
 use crate::{
-    backup::BackupCommand,
+    backup::{Backup, BackupCommand},
     command::{Command, CreateVm},
     firewall::RuleCommand,
     forward::ForwardCommand,
@@ -129,21 +129,25 @@ fn of_storage_command(command: &StorageCommand) -> u32 {
     }
 }
 
+const fn of_backup(backup: &Backup) -> u32 {
+    fifth_if(backup.copy_of.is_some() || backup.proof.boot_test.is_some())
+}
+
 fn of_backup_command(command: &BackupCommand) -> u32 {
     match command {
         BackupCommand::Restore(restore) => {
             of_new_vm(&restore.create).max(fifth_if(restore.replaces.iter().any(|old| old.replica.is_some())))
         }
-        BackupCommand::Requested(_) | BackupCommand::UndoRestore(_) => FIFTH,
+        BackupCommand::Requested(_) | BackupCommand::UndoRestore(_) | BackupCommand::BootTest { .. } => FIFTH,
+        BackupCommand::SetSchedule(schedule) => fifth_if(!schedule.safeguards().is_empty()),
+        BackupCommand::Record(backup) => of_backup(backup),
+        BackupCommand::Sync { found, .. } => found.iter().map(of_backup).fold(BASE, u32::max),
         BackupCommand::SetTarget { .. }
         | BackupCommand::ConfirmSheet(_)
         | BackupCommand::RemoveTarget(_)
-        | BackupCommand::SetSchedule(_)
         | BackupCommand::DeleteSchedule { .. }
         | BackupCommand::SetNotify(_)
-        | BackupCommand::Record(_)
         | BackupCommand::Fail(_)
-        | BackupCommand::Sync { .. }
         | BackupCommand::Verify(..)
         | BackupCommand::Delete(_)
         | BackupCommand::Expire(_)

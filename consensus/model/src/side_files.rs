@@ -115,6 +115,12 @@ pub const RULE: SideFile = SideFile {
 };
 pub const FROZEN: SideFile =
     SideFile { path: "frozen/*", holds: "that a guest's file systems may be frozen", is_json: false, damage: Harmless };
+pub const SCREENS: SideFile = SideFile {
+    path: "cluster/screens/*",
+    holds: "the pictures of this node's boot tests",
+    is_json: false,
+    damage: Skipped("that picture is lost"),
+};
 pub const RESTORING: SideFile = SideFile {
     path: "restoring/*",
     holds: "that the disks of a restore are incomplete, and go after a crash",
@@ -216,6 +222,7 @@ pub const ALL: &[SideFile] = &[
     RECORD,
     RULE,
     FROZEN,
+    SCREENS,
     RESTORING,
     MOVE,
     LEASE,

@@ -86,6 +86,14 @@ pub(crate) fn seal(
     Ok(Backup { file, bytes, applied })
 }
 
+/// Encrypts a backup with another password, in memory.
+pub fn reseal(mut backup: &[u8], from: &str, to: &str) -> Result<Vec<u8>, UnsealError> {
+    let (mut plain, mut sealed) = (Vec::new(), Vec::new());
+    age::unseal(from, &mut backup, &mut plain)?;
+    age::seal(to, &mut plain.as_slice(), &mut sealed)?;
+    Ok(sealed)
+}
+
 /// Decrypts `backup` into `dir`, so that a node can start from that state.
 pub fn unseal(backup: &Path, password: &str, dir: &Path) -> Result<(), UnsealError> {
     fs::create_dir_all(dir)?;

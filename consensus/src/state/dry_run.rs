@@ -110,7 +110,7 @@ impl View<'_> {
             BackupCommand::SetTarget { name, repository, .. } => {
                 rules::backups::may_set_target(*self, name, repository).map(drop)
             }
-            BackupCommand::SetSchedule(schedule) => rules::backups::may_write(*self, &schedule.target),
+            BackupCommand::SetSchedule(schedule) => rules::backups::may_schedule(*self, schedule),
             _ => Ok(()),
         })
     }

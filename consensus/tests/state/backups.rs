@@ -4,8 +4,8 @@ use crate::fixture::*;
 use expect_test::expect;
 use waifud_model::{
     backup::{
-        Access, BackedUp, Backup, BackupCommand, BackupSchedule, Damage, FailedBackup, Proof, Replaced, RestoreVm,
-        Verdict,
+        Access, BackedUp, Backup, BackupCommand, BackupSchedule, BootOutcome, Damage, FailedBackup, Proof, Replaced,
+        RestoreVm, Verdict,
     },
     change::VmChange,
     command::{Actor, Command, CreateVm, PreservedState},
@@ -68,6 +68,7 @@ pub(crate) fn backup(n: u8) -> Backup {
         proof: Proof::default(),
         deleted: false,
         foreign: false,
+        copy_of: None,
     }
 }
 
@@ -80,6 +81,8 @@ pub(crate) fn schedule() -> BackupCommand {
         keep: "7d".parse().unwrap(),
         at: None,
         verify_at: None,
+        boot_test: None,
+        copy_to: None,
     })
 }
 
@@ -339,11 +342,22 @@ fn further_commands_keep_their_bytes() {
     expect_test::expect_file!["golden/further.txt"].assert_eq(&lines.concat());
 }
 
+fn guarded_schedule(copy_to: &str) -> BackupCommand {
+    let BackupCommand::SetSchedule(plain) = schedule() else { unreachable!() };
+    BackupCommand::SetSchedule(BackupSchedule { boot_test: "sun".parse().ok(), copy_to: copy_to.parse().ok(), ..plain })
+}
+
 #[test]
 fn commands_of_the_fifth_level_keep_their_bytes() {
     let change = Box::new(VmChange { backup_without: "media".parse().ok(), ..VmChange::default() });
-    let commands =
-        [Command::Backup(BackupCommand::Requested(id(1))), Command::ChangeVm { vm: vm_id(0), change, expect: None }];
+    let failed = BootOutcome::Failed("no answer".to_owned());
+    let commands = [
+        Command::Backup(BackupCommand::Requested(id(1))),
+        Command::ChangeVm { vm: vm_id(0), change, expect: None },
+        Command::Backup(BackupCommand::BootTest { backup: id(1), outcome: failed, has_screen: true }),
+        Command::Backup(BackupCommand::Record(Box::new(Backup { copy_of: Some(id(1)), ..backup(2) }))),
+        Command::Backup(guarded_schedule("far")),
+    ];
     assert!(commands.iter().all(|command| command.level() == level::FIFTH));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");
     expect_test::expect_file!["golden/fifth-backups.txt"].assert_eq(&lines.concat());

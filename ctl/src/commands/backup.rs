@@ -1,6 +1,7 @@
 //! `backup`: makes, lists, checks and deletes backups, and reads files in them.
 
 mod choice;
+mod proof;
 mod restore;
 mod schedule;
 mod target;
@@ -22,14 +23,14 @@ use std::{
     path::PathBuf,
 };
 use waifud_api::{
-    backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery, VerifyQuery},
+    backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery},
     exit::Exit,
     vm::Vm,
 };
 use waifud_model::{
     backup::{Coverage, Damage},
     labels::Label,
-    name::{DiskName, NodeName, TargetName, VmName},
+    name::{DiskName, TargetName, VmName},
 };
 
 /// More VMs than this are only counted in a hint.
@@ -69,6 +70,7 @@ pub(crate) enum Command {
   waifuctl backup schedule db-1 --every 1h --keep 24h,7d --target nas
   waifuctl backup schedule --cluster --every 1d --keep 7d
   waifuctl backup schedule --all --keep 7d,4w,12mo
+  waifuctl backup schedule --all --target nas --boot-test sun --copy-to offsite
   waifuctl backup schedule db-1 --off
   waifuctl backup schedule")]
     Schedule(schedule::Args),
@@ -100,8 +102,28 @@ pub(crate) enum Command {
     /// Read and check all data of backups, or boot them for a test
     #[command(before_help = "Examples:
   waifuctl backup verify db-1
-  waifuctl backup verify db-1@3d --boot")]
-    Verify(Verify),
+  waifuctl backup verify --all
+  waifuctl backup verify db-1@3d --boot
+  waifuctl backup verify -l env=prod --boot --within 5m")]
+    Verify(proof::Verify),
+    /// Save the picture of the screen from a boot test, as PNG
+    #[command(before_help = "Examples:
+  waifuctl backup screen db-1 screen.png")]
+    Screen {
+        /// A VM for the test that backup status shows; or VM@WHEN, or an id
+        #[arg(value_name = "VM[@WHEN]", add = complete::vms())]
+        backup: String,
+        /// File or directory to write to; - is stdout
+        #[arg(default_value = ".")]
+        local: PathBuf,
+    },
+    /// Copy backups into another target; only the data that it lacks is sent
+    ///
+    /// These copies never expire. For regular ones, use waifuctl backup schedule --copy-to.
+    #[command(before_help = "Examples:
+  waifuctl backup copy db-1 --to offsite
+  waifuctl backup copy --all --to usb")]
+    Copy(proof::Copying),
     /// Restore a VM, beside or over the present one, even if its node is dead
     #[command(before_help = "Examples:
   waifuctl backup restore db-1
@@ -161,23 +183,6 @@ pub(crate) enum Command {
     },
 }
 
-/// The arguments of `backup verify`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Verify {
-    /// The backups: VM, VM@WHEN, or ids
-    #[arg(required = true, value_name = "VM[@WHEN]", add = complete::vms())]
-    backups: Vec<Choice>,
-    /// Restore it for a test, and boot it without network until its agent answers or its console asks for a login
-    #[arg(long)]
-    boot: bool,
-    /// Wait for this text on the serial console instead
-    #[arg(long, value_name = "TEXT", requires = "boot")]
-    expect: Option<String>,
-    /// The node that does it
-    #[arg(short = 'N', long, add = complete::nodes())]
-    node: Option<NodeName>,
-}
-
 /// A file system in a backup.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Place {
@@ -223,7 +228,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let backup = backup.find(context).await?;
             context.out.one(&backup, |style| details(&backup, style))
         }
-        Command::Verify(args) => verify(context, args).await,
+        Command::Verify(args) => proof::verify(context, args).await,
+        Command::Screen { backup, local } => proof::screen(context, &backup, &local).await,
+        Command::Copy(args) => proof::copy(context, args).await,
         Command::Restore(args) => restore::run(context, args).await,
         Command::Delete { backups, vanished, dry_run } => delete(context, &backups, vanished, dry_run).await,
         Command::Keep { backup } => {
@@ -313,6 +320,7 @@ async fn list(context: &Context, words: &[VmWord], labels: &[Label]) -> Result<(
     let gaps = [
         (Coverage::None, "no backup"),
         (Coverage::Overdue, "no recent backup"),
+        (Coverage::Unbootable, "a failed boot test"),
         (Coverage::Unproven, "no verified backup"),
         (Coverage::Partial, "backups leave out devices of"),
     ];
@@ -327,26 +335,6 @@ async fn list(context: &Context, words: &[VmWord], labels: &[Label]) -> Result<(
         }
     }
     Ok(())
-}
-
-async fn verify(context: &Context, Verify { backups, boot, expect, node }: Verify) -> Result<(), Failure> {
-    let query = VerifyQuery { boot, expect, node };
-    let mut ends = Vec::new();
-    for choice in &backups {
-        let checked = async {
-            let backup = choice.find(context).await?;
-            let phase = context.progress.transfer(&format!("checking {}", label(&backup)));
-            let object = format!("backup/{}", backup.short_id());
-            wait::with_progress(context, &phase, &object, context.client.verify_backup(backup.id, &query)).await?;
-            phase.done(
-                &format!("{} is intact", label(&backup)),
-                if boot { "its guest has booted" } else { "all its data was read" },
-            );
-            Ok(())
-        };
-        ends.push(end(context, checked.await, backups.len())?);
-    }
-    wait::ended(&ends)
 }
 
 /// Reports the failure of one of `count` parts, so that the others go on.

@@ -6,7 +6,7 @@ use crate::{
 };
 use waifud_api::backup::{Backup, BackupEntry, BackupSchedule, BackupStatus, BackupTarget};
 use waifud_model::{
-    backup::{Coverage, Damage},
+    backup::{Coverage, Damage, short_id},
     name::VmName,
     scope::Scope,
 };
@@ -31,6 +31,7 @@ fn state(backup: &Backup) -> Cell {
         Backup { deleting: true, .. } => ("deleting", Tone::Warn),
         _ if backup.damage() == Some(Damage::Vanished) => ("vanished", Tone::Bad),
         Backup { damage: Some(_), .. } => ("damaged", Tone::Bad),
+        Backup { boot_test: Some(test), .. } if test.has_failed() => ("unbootable", Tone::Bad),
         Backup { booted_at: Some(_), .. } => ("booted", Tone::Good),
         Backup { verified_at: Some(_), .. } => ("verified", Tone::Good),
         _ => ("complete", Tone::Plain),
@@ -58,6 +59,7 @@ impl Row for Backup {
         Column::text("STATE"),
         Column::wide("GUEST"),
         Column::wide("NODE"),
+        Column::wide("COPY-OF"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -73,6 +75,7 @@ impl Row for Backup {
             state(self),
             self.guest.as_str().into(),
             self.node.as_str().into(),
+            Cell::or_dash(self.copy_of.map(short_id)),
         ]
     }
 
@@ -95,6 +98,7 @@ pub(crate) fn details(backup: &Backup, style: &Style) -> Details {
         .with("time", time(backup, style))
         .with("target", &backup.target)
         .with("kind", kind(backup))
+        .with_some("copy of", backup.copy_of.map(short_id))
         .with("node", &backup.node)
         .with_some("guest", backup.vm.as_ref().map(|_| &backup.guest))
         .with_each("disks", backup.disks.iter().map(|(file, size)| format!("{file} ({})", style.size(*size))))
@@ -102,6 +106,7 @@ pub(crate) fn details(backup: &Backup, style: &Style) -> Details {
         .with("state", state(backup).text)
         .with_some("verified", backup.verified_at.map(clock))
         .with_some("booted", backup.booted_at.map(clock))
+        .with_some("boot test", backup.boot_test.as_ref().map(|test| format!("{}: {test}", clock(test.at))))
         .with_each("damage", backup.damage.iter().flat_map(|damage| [damage.as_str(), remedy]))
 }
 
@@ -121,6 +126,7 @@ impl Row for BackupStatus {
     fn cells(&self, style: &Style) -> Vec<Cell> {
         let devices = Vec::from_iter(self.left_out.iter().map(ToString::to_string)).join(", ");
         let left_out = (!devices.is_empty()).then(|| format!("its backups leave out {devices}"));
+        let unbooted = self.boot_test.as_ref().filter(|test| test.reason.is_some()).map(ToString::to_string);
         let tone = if self.state == Coverage::Ok.as_str() { Tone::Good } else { Tone::Warn };
         vec![
             self.name().into(),
@@ -130,7 +136,9 @@ impl Row for BackupStatus {
             style.since(self.newest.as_ref().map(|newest| newest.created_at)).into(),
             style.since(self.verified_at).into(),
             style.since(self.booted_at).into(),
-            Cell::or_dash([&self.lost, &self.failure, &self.unreachable, &left_out].into_iter().flatten().next()),
+            Cell::or_dash(
+                [&self.lost, &self.failure, &self.unreachable, &unbooted, &left_out].into_iter().flatten().next(),
+            ),
             Cell::or_dash(self.next_at.map(|at| style.until(at))),
         ]
     }
@@ -182,6 +190,8 @@ impl Row for BackupSchedule {
         Column::text("AT"),
         Column::text("NEXT"),
         Column::text("VERIFY"),
+        Column::text("BOOT-TEST"),
+        Column::text("COPY-TO"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -193,6 +203,8 @@ impl Row for BackupSchedule {
             Cell::or_dash(self.at),
             Cell::or_dash(self.next_at.map(|at| style.until(at))),
             Cell::or_dash(self.verify_at),
+            Cell::or_dash(self.boot_test),
+            Cell::or_dash(self.copy_to.as_ref()),
         ]
     }
 

@@ -1,11 +1,11 @@
-//! One backup target in memory, for simulations.
+//! Two backup targets in memory, for simulations.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     Access, AnyRepository, BackupError, CORRECTED, Control, GuestFiles, NewBackup, NewFile, Pruned, Repositories,
-    Result, Stored, TAG, WriteAt, parent::Turns, restic::Id,
+    Result, Stored, TAG, WriteAt, any::same_kind, parent::Turns, restic::Id,
 };
 
 /// The parts of a file that are no holes, by their offsets.
@@ -13,7 +13,7 @@ pub type Parts = BTreeMap<u64, Vec<u8>>;
 
 type Files = BTreeMap<String, Parts>;
 
-/// Every location leads to it. Clones share it.
+/// Every location leads to it, except [`Self::SECOND`]. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct FakeTarget(Arc<Mutex<State>>);
 
@@ -28,9 +28,23 @@ struct State {
     unused: u64,
     is_away: bool,
     is_full: bool,
+    is_second: bool,
+    second: Option<FakeTarget>,
 }
 
 impl FakeTarget {
+    /// The location of another target.
+    pub const SECOND: &str = "/second";
+
+    pub fn second(&self) -> Self {
+        let new = || Self(Arc::new(Mutex::new(State { is_second: true, made: 1 << 32, ..State::default() })));
+        self.0.lock().second.get_or_insert_with(new).clone()
+    }
+
+    fn at(&self, access: &Access) -> Self {
+        if access.location == Self::SECOND { self.second() } else { self.clone() }
+    }
+
     pub fn set_away(&self, is_away: bool) {
         self.0.lock().is_away = is_away;
     }
@@ -92,24 +106,29 @@ fn inherit(
 impl Repositories for FakeTarget {
     fn open(&self, access: &Access, id: Option<&str>) -> Result<Arc<dyn AnyRepository>> {
         let location = access.location.clone();
-        match (&self.reach()?.password, id) {
+        let target = self.at(access);
+        let password = target.reach()?.password.clone();
+        match (&password, id) {
             (None, _) => Err(BackupError::Missing(location)),
             (Some(password), _) if *password != access.password => Err(BackupError::WrongPassword),
-            (_, Some(id)) if id != self.id() => Err(BackupError::OtherRepository { location, expected: id.to_owned() }),
-            _ => Ok(Arc::new(self.clone())),
+            (_, Some(id)) if id != target.id() => {
+                Err(BackupError::OtherRepository { location, expected: id.to_owned() })
+            }
+            _ => Ok(Arc::new(target)),
         }
     }
 
     fn open_or_create(&self, access: &Access) -> Result<(Arc<dyn AnyRepository>, bool)> {
-        let is_new = self.reach()?.password.is_none();
-        self.reach()?.password.get_or_insert_with(|| access.password.clone());
+        let target = self.at(access);
+        let is_new = target.reach()?.password.is_none();
+        target.reach()?.password.get_or_insert_with(|| access.password.clone());
         Ok((self.open(access, None)?, is_new))
     }
 }
 
 impl AnyRepository for FakeTarget {
     fn id(&self) -> String {
-        Id::of(b"fake").to_string()
+        Id::of(if self.0.lock().is_second { b"second" } else { b"fake" }).to_string()
     }
 
     fn check(&self) -> Result<()> {
@@ -153,6 +172,16 @@ impl AnyRepository for FakeTarget {
         state.made += 1;
         let stored = Stored { id: Id::of(&state.made.to_be_bytes()).to_string(), host, time_ms, tags, size, added };
         state.backups.insert(stored.id.clone(), (stored.clone(), contents));
+        Ok(stored)
+    }
+
+    fn copy(&self, source: &dyn AnyRepository, id: &str, tags: Vec<String>, control: &Control) -> Result<Stored> {
+        let original = same_kind::<Self>(source)?.reach()?.backups.get(id).cloned();
+        let (Stored { host, time_ms, size, added, .. }, files) =
+            original.ok_or_else(|| BackupError::NoBackup(id.to_owned()))?;
+        let empty = self.store(NewBackup { host, time_ms, tags, files: Vec::new(), parent: None }, control)?;
+        let stored = Stored { size, added, ..empty };
+        self.0.lock().backups.insert(stored.id.clone(), (stored.clone(), files));
         Ok(stored)
     }
 

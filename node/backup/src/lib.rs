@@ -8,6 +8,7 @@
 mod access;
 mod any;
 mod control;
+mod copy;
 mod error;
 pub mod fake;
 mod guest;

@@ -135,13 +135,9 @@ impl Repository {
         let extents = backup.extents(backup.file(file)?)?;
         control.begin(extents.iter().map(|extent| extent.span.end - extent.span.start).sum());
         let download = |(): &mut (), extent: &Extent, control: &Control| {
-            let content = backup.chunk(extent, control);
-            if matches!(content, Err(BackupError::Damaged(_)))
-                && let Err(error) = self.mark_chunk(extent.id, &backup.index, control)
-            {
-                tracing::warn!(%error, "could not mark a damaged pack, so new backups may rely on it");
-            }
-            content
+            backup
+                .chunk(extent, control)
+                .inspect_err(|error| self.note_bad_chunk(error, extent.id, &backup.index, control))
         };
         in_order(&extents, 1, control, download, |extent, content| {
             control.check()?;

@@ -95,27 +95,39 @@ impl fmt::Debug for NewFile {
 impl Repository {
     /// Makes a backup, under a shared lock. Only chunks that the repository lacks are sent. After a failure no backup exists,
     /// unless only the target's last answer was lost.
-    pub fn store(&self, mut new: NewBackup, control: &Control) -> Result<Stored> {
+    pub fn store(&self, new: NewBackup, control: &Control) -> Result<Stored> {
         check(&new.files)?;
+        self.write_backup(new, control, |new, index, packer| {
+            let parent = new.parent.as_ref().map(|id| Parent::load(self, index, id, new.time_ms, control));
+            let mut parent = parent.transpose()?.flatten();
+            let mut sources = mem::take(&mut new.files);
+            loop {
+                let unchanged = |file| parent.as_ref().map(|parent| parent.unchanged(file, index)).unwrap_or_default();
+                let unchanged: Vec<_> = sources.iter().map(unchanged).collect();
+                match store_files(&mut sources, &unchanged, packer, control)? {
+                    Some(files) => return Ok(files),
+                    None => parent = None,
+                }
+                new.tags.push(CORRECTED.to_owned());
+            }
+        })
+    }
+
+    /// Makes a backup of the files whose chunks `fill` adds.
+    pub(crate) fn write_backup(
+        &self,
+        mut new: NewBackup,
+        control: &Control,
+        fill: impl FnOnce(&mut NewBackup, &Index, &Packer<'_>) -> Result<Vec<File>>,
+    ) -> Result<Stored> {
         let time = i64::try_from(new.time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let time = time.ok_or_else(|| BackupError::Other("the time of the backup is invalid".to_owned()))?;
         self.check_identity(control)?;
         let lock = Lock::shared(self, control)?;
         let index = Index::load(self, control)?;
-        let parent = new.parent.as_ref().map(|id| Parent::load(self, &index, id, new.time_ms, control));
-        let mut parent = parent.transpose()?.flatten();
         let packer = Packer::new(self, &index, &lock);
-        let mut pack = || {
-            let mut sources = mem::take(&mut new.files);
-            let files = loop {
-                let unchanged = |file| parent.as_ref().map(|parent| parent.unchanged(file, &index)).unwrap_or_default();
-                let unchanged: Vec<_> = sources.iter().map(unchanged).collect();
-                match store_files(&mut sources, &unchanged, &packer, control)? {
-                    Some(files) => break files,
-                    None => parent = None,
-                }
-                new.tags.push(CORRECTED.to_owned());
-            };
+        let pack = || {
+            let files = fill(&mut new, &index, &packer)?;
             let tree = rustic::encode_tree(&files, time)?;
             let id = Id::of(&tree);
             packer.add(BlobKind::Tree, id, &tree, &mut Compression::default(), control)?;

@@ -1,6 +1,7 @@
 //! Tests against real targets and stock `restic`. This file has what they share.
 
 mod contract;
+mod copies;
 mod faults;
 mod guest;
 mod locks;

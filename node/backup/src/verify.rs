@@ -97,8 +97,16 @@ impl Repository {
         Err(BackupError::Damaged(format!("the backup cannot be restored completely: {damage}; {remedy}")))
     }
 
-    /// Marks the packs in which a chunk is damaged, so that the next backup does not rely on them.
-    pub(crate) fn mark_chunk(&self, id: Id, index: &Index, control: &Control) -> Result<()> {
+    /// If reading a chunk has shown damage, marks its packs, so that the next backup does not rely on them.
+    pub(crate) fn note_bad_chunk(&self, error: &BackupError, id: Id, index: &Index, control: &Control) {
+        if matches!(error, BackupError::Damaged(_))
+            && let Err(error) = self.mark_chunk(id, index, control)
+        {
+            tracing::warn!(%error, "could not mark a damaged pack, so new backups may rely on it");
+        }
+    }
+
+    fn mark_chunk(&self, id: Id, index: &Index, control: &Control) -> Result<()> {
         let mut found = Findings::default();
         found.read(self, index, BlobKind::Data, id, control)?;
         self.check_identity(control)?;

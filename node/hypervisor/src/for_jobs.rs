@@ -140,6 +140,9 @@ pub trait Trials {
 
     async fn trial_state(&self, id: VmId) -> Result<TrialState>;
 
+    /// A picture of its screen, as PNG.
+    async fn trial_screen(&self, id: VmId) -> Result<Vec<u8>>;
+
     /// Removes the domain, if there is one.
     async fn end_trial(&self, id: VmId) -> Result<()>;
 }

@@ -291,6 +291,7 @@ impl VmService {
             repositories: self.backups.repositories.clone(),
             domains,
             unfinished: layout.restoring(),
+            screens: layout.screens(),
             is_drill: layout.cluster().drill().exists(),
             outbox: self.outbox.clone(),
         };

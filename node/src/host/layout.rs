@@ -74,6 +74,10 @@ impl Layout {
         self.data.join("volumes")
     }
 
+    pub(crate) fn screens(&self) -> PathBuf {
+        self.cluster().root().join(side_files::SCREENS.name())
+    }
+
     pub(crate) fn restoring(&self) -> PathBuf {
         self.data().join(side_files::RESTORING.name())
     }

@@ -13,6 +13,17 @@ use tempfile::TempDir;
 const MOTO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lab/moto.sh");
 const STARTS_WITHIN: Duration = Duration::from_mins(2);
 
+/// Prints the body of each POST.
+pub const WEBHOOK: &str = "from http.server import *
+class Hook(BaseHTTPRequestHandler):
+    def do_POST(self):
+        print(self.rfile.read(int(self.headers['Content-Length'])).decode(), flush=True)
+        self.do_GET()
+    def do_GET(self):
+        self.send_response(204)
+        self.end_headers()
+HTTPServer(('', 8099), Hook).serve_forever()";
+
 /// The servers end and the files go when this is dropped.
 #[derive(Debug)]
 pub struct BackupTargets {

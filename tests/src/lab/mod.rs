@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-pub use backup_targets::BackupTargets;
+pub use backup_targets::{BackupTargets, WEBHOOK};
 pub use ceph::Ceph;
 pub use clock::ShiftedClock;
 pub(crate) use deadline::pause;

@@ -1,7 +1,7 @@
 //! The whole cluster in files: `export --all` rebuilds it elsewhere, and `apply --exact` makes the files the whole truth.
 
 use super::{
-    backups::{add_target, check_content, failures::WEBHOOK, with_vm},
+    backups::{add_target, check_content, with_vm},
     lines::{ctl, shows},
     support::{text, three, three_with_template},
 };
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use waifud_api::backup::RecoverySheet;
 use waifud_tests::{
     cluster::{Cluster, wait},
-    lab::{BackupTargets, program},
+    lab::{BackupTargets, WEBHOOK, program},
 };
 
 /// Runs `waifuctl` on n1 with these variables. Returns its exit status, and all that it has printed.

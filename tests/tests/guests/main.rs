@@ -5,6 +5,7 @@
 
 mod agent;
 mod backups;
+mod boot_tests;
 mod cache;
 mod cells;
 mod ceph;

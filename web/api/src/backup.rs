@@ -1,8 +1,10 @@
 //! Backups of VMs and of the cluster's state, and how well they cover the VMs.
 
+mod boot_test;
 mod sheet;
 mod target;
 
+pub use boot_test::BootTest;
 pub use sheet::{RecoverySheet, SheetError};
 pub use target::{
     BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, MailSettings, NotifyQuery, NotifySettings,
@@ -70,6 +72,13 @@ pub struct Backup {
     /// When a guest was last booted from it for a test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booted_at: Option<Time>,
+    /// Its last boot test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_test: Option<BootTest>,
+    /// For a copy: the id of the original in another target, which may be gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub copy_of: Option<Sha256>,
     /// What is wrong with its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
@@ -118,8 +127,9 @@ pub struct BackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub node: Option<NodeName>,
-    /// `ok`; `none` without a backup; `overdue` if the newest one is too old; `unproven` if none was verified lately;
-    /// `partial` if nothing else is wrong, but something is `left_out`. Newer servers may add values.
+    /// `ok`; `none` without a backup; `overdue` if the newest one is too old; `unbootable` if its `boot_test` has failed;
+    /// `unproven` if none was verified lately; `partial` if nothing else is wrong, but something is `left_out`. Newer servers
+    /// may add values.
     pub state: String,
     /// The shortest interval of its schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,6 +150,9 @@ pub struct BackupStatus {
     /// When one of its backups was last booted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booted_at: Option<Time>,
+    /// The last boot test of the newest backup that has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_test: Option<BootTest>,
     /// Why the last attempt for a target failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
@@ -189,7 +202,25 @@ pub struct VerifyQuery {
     /// With `boot`: wait for this text on the serial console instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
+    /// With `boot`: how many seconds the guest may take, up to a day. The default is 15 minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(minimum = 1, maximum = 86400)]
+    pub within: Option<u32>,
     /// The node that does it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub node: Option<NodeName>,
+}
+
+/// The query of `POST /backups/{id}/copy`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BackupCopyQuery {
+    /// The target that gets the copy.
+    #[param(value_type = String)]
+    pub to: TargetName,
+    /// The node that does it. By default it is the one that answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<String>)]
     pub node: Option<NodeName>,

@@ -281,6 +281,10 @@ pub const BACKUP_STATUS: &str = "/api/v1/backup-status";
 pub const BACKUP_SCHEDULES: &str = "/api/v1/backup-schedules";
 /// `POST`: let smaller retention rules of backups take effect now.
 pub const BACKUP_SCHEDULES_NOW: &str = "/api/v1/backup-schedules/now";
+/// `POST` copies a backup (query [`BackupCopyQuery`](crate::backup::BackupCopyQuery)) and gives the copy.
+pub const BACKUP_COPY: &str = "/api/v1/backups/{id}/copy";
+/// `GET` gives the screen at the end of its last boot test, as PNG.
+pub const BACKUP_SCREEN: &str = "/api/v1/backups/{id}/screen";
 /// `POST`: keep a backup from expiring.
 pub const BACKUP_KEEP: &str = "/api/v1/backups/{id}/keep";
 /// `GET` lists [`BackupTarget`](crate::backup::BackupTarget)s.

@@ -6,6 +6,7 @@
 //! The machine and the other nodes are behind [`ports`].
 
 pub mod alerts;
+pub mod boot_tests;
 pub mod error;
 pub mod expiry;
 pub mod failover;

@@ -35,9 +35,22 @@ impl Served for BackupScheduleSpec {
 
     async fn list(app: &App, _: &Scope) -> Result<Vec<Found<Self>>> {
         let now = app.clock.now();
-        let found = |BackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, next_at }| {
+        let found = |BackupSchedule {
+                         vm,
+                         labels,
+                         cluster,
+                         target,
+                         every,
+                         keep,
+                         at,
+                         verify_at,
+                         boot_test,
+                         copy_to,
+                         next_at,
+                     }| {
             let (all, cluster, every) = (labels.as_ref().map(Labels::is_empty), Some(cluster), chosen(every, at));
-            let spec = Self { target: target?, vm, labels, all, cluster, every, at, keep, verify_at };
+            let spec =
+                Self { target: target?, vm, labels, all, cluster, every, at, keep, verify_at, boot_test, copy_to };
             Some(Found::new(spec).with("next_at", next_at))
         };
         let all = app.consensus.read(move |view| view::backup::schedules(view, Some(now))).await?;
@@ -60,20 +73,37 @@ impl Served for BackupScheduleSpec {
     async fn put(&self, job: &mut Job<'_>, old: Option<&Self>) -> Result<()> {
         let request = of_backups(self);
         let is_smaller = note_loss(job, self, request.terms(), old.map(|old| of_backups(old).terms()));
+        let guards = old.map(|old| of_backups(old).safeguards()).filter(|old| request.safeguards().protect_less(old));
+        job.losses
+            .extend(guards.map(|_| format!("the backup schedule {} loses its boot tests or its copies", self.name())));
         set_backups(job, request, is_smaller).await
     }
 
     async fn delete(&self, job: &mut Job<'_>) -> Result<()> {
-        let request = BackupSchedule { every: None, keep: None, at: None, verify_at: None, ..of_backups(self) };
+        let BackupSchedule { vm, labels, cluster, target, .. } = of_backups(self);
+        let request = BackupSchedule { vm, labels, cluster, target, ..BackupSchedule::default() };
         set_backups(job, request, true).await
     }
 }
 
 fn of_backups(spec: &BackupScheduleSpec) -> BackupSchedule {
-    let BackupScheduleSpec { target, vm, labels, all, cluster, every, at, keep, verify_at } = spec.clone();
+    let BackupScheduleSpec { target, vm, labels, all, cluster, every, at, keep, verify_at, boot_test, copy_to } =
+        spec.clone();
     let labels = if all == Some(true) { Some(Labels::default()) } else { labels.filter(|labels| !labels.is_empty()) };
     let cluster = cluster == Some(true);
-    BackupSchedule { vm, labels, cluster, target: Some(target), every, keep, at, verify_at, next_at: None }
+    BackupSchedule {
+        vm,
+        labels,
+        cluster,
+        target: Some(target),
+        every,
+        keep,
+        at,
+        verify_at,
+        boot_test,
+        copy_to,
+        next_at: None,
+    }
 }
 
 async fn set_backups(job: &mut Job<'_>, request: BackupSchedule, is_smaller: bool) -> Result<()> {

@@ -65,13 +65,15 @@ fn read(view: &View<'_>, owners: Vec<Option<Vm>>, kinds: &Kinds, now: Timestamp)
     let mut found = Vec::new();
     for vm in owners {
         let of_snapshots = vm.as_ref().and_then(|vm| schedules.of_snapshots(vm)).map(|rule| (None, rule));
-        let of_backups = schedules.of_backups(vm.as_ref());
+        let of_backups = schedules.of_backups_and_copies(vm.as_ref());
         for (target, ScheduleRule { keep, .. }) in
             of_backups.into_iter().map(|(target, rule)| (Some(target), rule)).chain(of_snapshots)
         {
             let is_wanted = match kinds {
                 Kinds::Snapshots => target.is_none(),
-                Kinds::Backups(wanted) => target.as_ref() == Some(wanted),
+                Kinds::Backups(wanted) => target
+                    .as_ref()
+                    .is_some_and(|to| to == wanted || schedules.copied_to(vm.as_ref(), to).contains(wanted)),
                 Kinds::Both => true,
             };
             let series = Series { vm: vm.as_ref().map(|vm| vm.id), target };

@@ -8,7 +8,7 @@ use crate::{
     console::Reader,
     ops::{
         answer::{changed, gone, uncached, with_warning},
-        backup::{self, restore},
+        backup::{self, boot_test, restore},
         owner::OwnerRequest,
     },
     problem::Failure,
@@ -29,8 +29,8 @@ use axum::{
 use http::{StatusCode, header};
 use waifud_api::{
     backup::{
-        Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupStatus, BackupsQuery, RestoreQuery, Restored,
-        UndoRestoreQuery, VerifyQuery,
+        Backup, BackupCopyQuery, BackupEntry, BackupFileQuery, BackupQuery, BackupStatus, BackupsQuery, RestoreQuery,
+        Restored, UndoRestoreQuery, VerifyQuery,
     },
     headers::OCTET_STREAM,
 };
@@ -132,8 +132,10 @@ pub(super) async fn verify(
     Operator(caller): Operator,
     request: OwnerRequest,
     Path(id): Path<Sha256>,
-    Query(VerifyQuery { boot, expect, node }): Query<VerifyQuery>,
+    Query(query): Query<VerifyQuery>,
 ) -> Result<Response, Failure> {
+    let awaited = boot_test::awaited(&query)?;
+    let VerifyQuery { boot, node, .. } = query;
     let found = backup::find_for(&request.app, &caller, id).await?;
     let node = request.here_if_forwarded().or(node);
     let is_planned_here = boot && node.as_ref().is_none_or(|node| *node == request.app.name);
@@ -146,13 +148,49 @@ pub(super) async fn verify(
     let by = caller.actor.clone();
     let work = async move |app: App| {
         match plan {
-            Some(plan) => {
-                app.backups.boot(&found, &plan.vm, expect.as_deref().filter(|text| !text.is_empty()), by).await?
-            }
+            Some(plan) => app.backups.boot(&found, &plan.vm, &awaited, by).await?,
             None => app.backups.verify(&found, by).await?,
         }
         Ok(changed(StatusCode::OK, Done::unchanged(&app.consensus, backup::shown(&app, id).await?)))
     };
+    request.answer_on(&caller, node, work).await
+}
+
+/// Show the screen at the end of a backup's last boot test. The node that ran the test must answer.
+#[utoipa::path(get, path = "/api/v1/backups/{id}/screen", tag = "backups", operation_id = "show_backup_screen",
+    params(("id" = String, Path)), responses((status = 200, body = Vec<u8>, content_type = "image/png")))]
+pub(super) async fn screen(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(id): Path<Sha256>,
+) -> Result<Response, Failure> {
+    let node = match request.here_if_forwarded() {
+        Some(here) => here,
+        None => boot_test::screen_node(&request.app, id).await?,
+    };
+    let work = async move |app: App| {
+        let picture = app.backups.screen(id).await?.ok_or_else(|| boot_test::no_screen(id))?;
+        let headers =
+            [(header::CONTENT_TYPE, "image/png".to_owned()), (header::CONTENT_LENGTH, picture.len().to_string())];
+        Ok(uncached((headers, picture).into_response()))
+    };
+    request.answer_on(&caller, Some(node), work).await
+}
+
+/// Copy a backup into another target, unless that has it already. Only the data that it lacks is sent.
+///
+/// The answer is the copy, and comes when that is complete. A copy that this request makes never expires.
+#[utoipa::path(post, path = "/api/v1/backups/{id}/copy", tag = "backups", operation_id = "copy_backup",
+    params(("id" = String, Path), BackupCopyQuery), responses((status = 201, body = Backup)))]
+pub(super) async fn copy(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(id): Path<Sha256>,
+    Query(BackupCopyQuery { to, node }): Query<BackupCopyQuery>,
+) -> Result<Response, Failure> {
+    let found = backup::find_for(&request.app, &caller, id).await?;
+    let who = caller.clone();
+    let work = async move |app| backup::copy::run(&app, &who, found, to).await.map(created);
     request.answer_on(&caller, node, work).await
 }
 

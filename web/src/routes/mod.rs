@@ -210,6 +210,8 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(backups::directory))
         .routes(routes!(backups::file))
         .routes(routes!(backups::keep))
+        .routes(routes!(backups::copy))
+        .routes(routes!(backups::screen))
         .routes(routes!(backup_settings::prune))
         .routes(routes!(backup_settings::test_notify))
         .layer((

@@ -80,8 +80,9 @@ async fn roles_limit_every_operation() {
         .any(|end| path.ends_with(end));
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.
-        let consoles =
-            ["/console", "/vnc", "/logs", "/file", "/directory", "/export"].iter().any(|end| path.ends_with(end));
+        let consoles = ["/console", "/vnc", "/logs", "/file", "/directory", "/export", "/screen"]
+            .iter()
+            .any(|end| path.ends_with(end));
         let downloads = (path.ends_with("/check") && !path.contains("/net/")) || path.ends_with("/obstacle");
         let viewer = node.call_as(Role::Viewer, json(method.clone(), &path, "{}")).await.status;
         assert_eq!(

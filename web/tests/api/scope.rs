@@ -37,7 +37,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 186] = [
+const OPERATIONS: [(&str, &str, Rule); 188] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -151,6 +151,8 @@ const OPERATIONS: [(&str, &str, Rule); 186] = [
     ("get", "/api/v1/backup-schedules", Rule::Forbidden),
     ("put", "/api/v1/backup-schedules", Rule::Forbidden),
     ("post", "/api/v1/backup-schedules/now", Rule::Forbidden),
+    ("post", "/api/v1/backups/{id}/copy", Rule::Forbidden),
+    ("get", "/api/v1/backups/{id}/screen", Rule::Forbidden),
     ("post", "/api/v1/backups/{id}/keep", Rule::Forbidden),
     ("get", "/api/v1/notify", Rule::Forbidden),
     ("put", "/api/v1/notify", Rule::Forbidden),

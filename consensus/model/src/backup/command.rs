@@ -1,6 +1,6 @@
 //! The commands for backups.
 
-use super::{Access, Backup, BackupSchedule, Damage, FailedBackup, Notify};
+use super::{Access, Backup, BackupSchedule, BootOutcome, Damage, FailedBackup, Notify};
 use crate::{
     alert::AlertChange,
     command::CreateVm,
@@ -78,6 +78,13 @@ pub enum BackupCommand {
     Requested(Sha256),
     /// Since feature level 5.
     UndoRestore(UndoRestore),
+    /// Records the result of a boot test. Since feature level 5.
+    BootTest {
+        backup: Sha256,
+        outcome: BootOutcome,
+        /// Whether the proposing node has a picture of the screen.
+        has_screen: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,6 +147,7 @@ impl BackupCommand {
             Self::Keep(_) => "keep_backup",
             Self::BeginHistory(..) => "begin_history",
             Self::ChangeAlerts(_) => "change_alerts",
+            Self::BootTest { .. } => "boot_backup",
             Self::Requested(_) => "request_backup",
         }
     }

@@ -2,14 +2,14 @@
 //!
 //! Each function takes the backups of one guest, or those of the cluster's state, in any order.
 
-use super::Backup;
+use super::{Backup, BootTest};
 use crate::{
     digest::Sha256,
     name::TargetName,
     storage::{KeepRule, ScheduleRule, Zones},
     time::Timestamp,
 };
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 /// How often the newest backup of a guest in each target is read completely.
 pub const VERIFY_EVERY: Duration = Duration::from_hours(7 * 24);
@@ -23,6 +23,8 @@ pub enum Coverage {
     None,
     /// The newest one is older than two runs of its schedules, or than a week without one.
     Overdue,
+    /// Its last boot test has failed.
+    Unbootable,
     /// No backup was verified in the last two weeks.
     Unproven,
     /// Its backups are recent and verified, but leave out disks or directories of its host.
@@ -37,6 +39,7 @@ impl Coverage {
         match self {
             Self::None => "none",
             Self::Overdue => "overdue",
+            Self::Unbootable => "unbootable",
             Self::Unproven => "unproven",
             Self::Partial => "partial",
             Self::Ok => "ok",
@@ -51,7 +54,7 @@ pub fn next_order(all: &[Backup], now: Timestamp) -> u64 {
 
 /// The usable backup that was made last; a foreign one only if there is no other.
 pub fn newest<'a>(all: impl IntoIterator<Item = &'a Backup>) -> Option<&'a Backup> {
-    all.into_iter().filter(|backup| backup.is_usable()).max_by_key(|backup| (!backup.foreign, backup.order, backup.id))
+    all.into_iter().filter(|backup| backup.is_usable()).max_by_key(|backup| (!backup.foreign, backup.rank()))
 }
 
 /// Damaged backups neither count nor expire: parts of them may be all that is left of some day.
@@ -74,14 +77,39 @@ pub fn expired(all: &[Backup], target: &TargetName, keep: &KeepRule, zones: &Zon
     scheduled.iter().enumerate().filter(|(at, _)| !kept.contains(at)).map(|(_, backup)| backup.id).collect()
 }
 
+/// The scheduled backups in the targets `from` that the target `to` lacks and would keep, the newest first. So a copy that has
+/// expired there is not made again.
+pub fn to_copy<'a>(
+    all: &'a [Backup],
+    from: &[TargetName],
+    to: &TargetName,
+    keep: &KeepRule,
+    zones: &Zones,
+) -> Vec<&'a Backup> {
+    let there = all.iter().filter(|backup| backup.target == *to && (backup.deleted || backup.is_usable()));
+    let mut known: BTreeSet<_> = there.map(Backup::original).collect();
+    let mut together = scheduled(all, to);
+    together.extend(from.iter().flat_map(|from| scheduled(all, from)).filter(|backup| known.insert(backup.original())));
+    together.sort_by_key(|backup| Reverse(backup.rank()));
+    let kept = keep.kept(&Vec::from_iter(together.iter().map(|backup| backup.at)), zones);
+    kept.into_iter().map(|at| together[at]).filter(|backup| backup.target != *to).collect()
+}
+
 /// The newest backup in the target of an expiring one, changed so that it remembers the checks of that one. None if there
-/// is nothing to remember, or damage was found since.
+/// is nothing to remember. A verification is forgotten if damage was found since.
 pub fn heir(all: &[Backup], expiring: &Backup) -> Option<Backup> {
     let later = || all.iter().filter(|other| other.target == expiring.target && other.order > expiring.order);
-    let verified = expiring.proof.last_verified().filter(|_| later().all(|other| other.proof.damage.is_none()))?;
+    let verified = expiring.proof.last_verified().filter(|_| later().all(|other| other.proof.damage.is_none()));
+    if verified.is_none() && expiring.proof.boot_test.is_none() {
+        return None;
+    }
     let mut heir = newest(later())?.clone();
-    heir.proof.earlier_verified_at = heir.proof.earlier_verified_at.max(Some(verified));
-    heir.proof.earlier_booted_at = heir.proof.earlier_booted_at.max(expiring.proof.last_booted());
+    let proof = &mut heir.proof;
+    if verified.is_some() {
+        proof.earlier_verified_at = proof.earlier_verified_at.max(verified);
+        proof.earlier_booted_at = proof.earlier_booted_at.max(expiring.proof.last_booted());
+    }
+    proof.boot_test = BootTest::leading(proof.boot_test.iter().chain(&expiring.proof.boot_test)).cloned();
     Some(heir)
 }
 
@@ -125,7 +153,7 @@ fn is_within(at: Option<Timestamp>, span: Duration, now: Timestamp) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::{backup::Proof, size::ByteSize};
     use waifud_common::clock::zones;
@@ -134,7 +162,7 @@ mod tests {
     /// A Monday, 00:00.
     const START: u64 = 1_709_510_400_000;
 
-    fn target() -> TargetName {
+    pub(in crate::backup) fn target() -> TargetName {
         "nas".parse().unwrap()
     }
 
@@ -150,11 +178,11 @@ mod tests {
         super::coverage(all, every.map(rule).as_ref(), now, zones())
     }
 
-    fn hour(number: u64) -> Timestamp {
+    pub(in crate::backup) fn hour(number: u64) -> Timestamp {
         Timestamp(START + number * HOUR)
     }
 
-    fn add(all: &mut Vec<Backup>, at: Timestamp) {
+    pub(in crate::backup) fn add(all: &mut Vec<Backup>, at: Timestamp) {
         let order = next_order(all, at);
         let mut id = [0; 32];
         id[..8].copy_from_slice(&order.to_le_bytes());
@@ -172,10 +200,11 @@ mod tests {
             proof: Proof::default(),
             deleted: false,
             foreign: false,
+            copy_of: None,
         });
     }
 
-    fn expire(all: &mut Vec<Backup>, keep: &str) {
+    pub(in crate::backup) fn expire(all: &mut Vec<Backup>, keep: &str) {
         for id in expired(all, &target(), &keep.parse().unwrap(), zones()) {
             let gone = all.remove(all.iter().position(|backup| backup.id == id).unwrap());
             if let Some(heir) = heir(all, &gone) {
@@ -201,6 +230,34 @@ mod tests {
             assert_eq!(coverage(&all, Some("1h"), now), Coverage::Ok);
         }
         assert_eq!(checks, 53);
+    }
+
+    #[test]
+    fn no_backup_is_copied_twice_whatever_each_target_keeps() {
+        let far: TargetName = "far".parse().unwrap();
+        for (near_keeps, far_keeps) in [("24h,7d", "24h,7d"), ("24h,7d,4w", "3h,2d"), ("3h", "2h,7d,4w")] {
+            let (mut all, mut copied) = (Vec::new(), BTreeSet::new());
+            let rules = [(target(), near_keeps.parse().unwrap()), (far.clone(), far_keeps.parse().unwrap())];
+            for now in 0..40 * 24 {
+                add(&mut all, hour(now));
+                // The second target is away for two days of each week.
+                let wanted = if now % (7 * 24) < 48 { &[][..] } else { &[target()] };
+                let copy = |backup: &Backup| {
+                    assert!(copied.insert(backup.id), "{near_keeps} and {far_keeps}, in hour {now}");
+                    let id = Sha256(backup.id.0.map(|byte| !byte));
+                    Backup { id, target: far.clone(), copy_of: Some(backup.id), ..backup.clone() }
+                };
+                let copies = Vec::from_iter(to_copy(&all, wanted, &far, &rules[1].1, zones()).into_iter().map(copy));
+                all.extend(copies);
+                for (target, keep) in &rules {
+                    let gone = expired(&all, target, keep, zones());
+                    all.retain(|backup| !gone.contains(&backup.id));
+                }
+            }
+            let last = newest(&all).unwrap();
+            assert!(last.copy_of.is_none() && copied.contains(&last.id));
+            assert!(scheduled_at(&all, &far).len() <= rules[1].1.most());
+        }
     }
 
     #[test]

@@ -1,7 +1,13 @@
 //! What all schedules of a VM come to: when it is due, and what is kept.
 
 use super::{At, Interval, Keep, Schedule, ScheduleError, Times, times::local};
-use crate::{backup::BackupSchedule, hardware::TimeZone, name::TargetName, time::Timestamp, vm::Vm};
+use crate::{
+    backup::{BackupSchedule, BootTimes},
+    hardware::TimeZone,
+    name::TargetName,
+    time::Timestamp,
+    vm::Vm,
+};
 use jiff::tz::TimeZoneDatabase;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -27,16 +33,51 @@ impl Schedules {
         own.map(|schedule| schedule.rule(&self.zone).for_vm(Some(vm))).reduce(ScheduleRule::with)
     }
 
-    /// For each target of a VM, or of the cluster's state.
+    /// For each target into which backups of a VM, or of the cluster's state, are made.
     pub fn of_backups(&self, vm: Option<&Vm>) -> BTreeMap<TargetName, ScheduleRule> {
-        let covers = |schedule: &&BackupSchedule| match (&schedule.vms, vm) {
+        self.by_target(vm, self.covering(vm).map(|schedule| (&schedule.target, schedule)))
+    }
+
+    /// The same with the targets that get copies. These rules say what each target keeps and verifies.
+    pub fn of_backups_and_copies(&self, vm: Option<&Vm>) -> BTreeMap<TargetName, ScheduleRule> {
+        let made = self.covering(vm).map(|schedule| (&schedule.target, schedule));
+        let copied = self.covering(vm).filter_map(|schedule| Some((schedule.copy_to.as_ref()?, schedule)));
+        self.by_target(vm, made.chain(copied))
+    }
+
+    /// The targets whose backups are copied to this one.
+    pub fn copied_to(&self, vm: Option<&Vm>, to: &TargetName) -> Vec<TargetName> {
+        let copying = self.covering(vm).filter(|schedule| schedule.copy_to.as_ref() == Some(to));
+        copying.map(|schedule| schedule.target.clone()).collect()
+    }
+
+    /// The last time for a boot test of a VM's backups, for each target that has such tests.
+    pub fn boot_tests(&self, vm: &Vm, now: Timestamp, zones: &Zones) -> BTreeMap<TargetName, Timestamp> {
+        let mut found = BTreeMap::new();
+        for schedule in self.covering(Some(vm)) {
+            let Some(BootTimes(times)) = schedule.boot_test else { continue };
+            let last = times.until(times.usual_interval(), &clocks(&self.zone, zones), now).next().unwrap_or_default();
+            found.entry(schedule.target.clone()).and_modify(|known| *known = last.max(*known)).or_insert(last);
+        }
+        found
+    }
+
+    fn covering(&self, vm: Option<&Vm>) -> impl Iterator<Item = &BackupSchedule> {
+        self.backups.iter().filter(move |schedule| match (&schedule.vms, vm) {
             (Some(vms), Some(vm)) => vms.includes(vm),
             (vms, vm) => vms.is_none() && vm.is_none(),
-        };
+        })
+    }
+
+    fn by_target<'a>(
+        &self,
+        vm: Option<&Vm>,
+        all: impl Iterator<Item = (&'a TargetName, &'a BackupSchedule)>,
+    ) -> BTreeMap<TargetName, ScheduleRule> {
         let mut found = BTreeMap::new();
-        for schedule in self.backups.iter().filter(covers) {
-            let known = found.remove(&schedule.target).into_iter();
-            found.insert(schedule.target.clone(), known.fold(schedule.rule(&self.zone).for_vm(vm), ScheduleRule::with));
+        for (target, schedule) in all {
+            let known = found.remove(target).into_iter();
+            found.insert(target.clone(), known.fold(schedule.rule(&self.zone).for_vm(vm), ScheduleRule::with));
         }
         found
     }
@@ -47,6 +88,11 @@ impl Schedules {
             || self.backups.iter().any(|one| one.at.is_some() || one.verify_at.is_some());
         std::time::Duration::from_millis(60_000 - if has_times { now.0 % 60_000 } else { 0 })
     }
+}
+
+/// A machine that lacks the zone goes on in UTC.
+fn clocks(zone: &TimeZone, zones: &Zones) -> jiff::tz::TimeZone {
+    zones.get(&zone.to_string()).unwrap_or(jiff::tz::TimeZone::UTC)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,14 +140,9 @@ impl ScheduleRule {
         self
     }
 
-    /// A machine that lacks the zone goes on in UTC.
-    fn clocks(&self, zones: &Zones) -> jiff::tz::TimeZone {
-        zones.get(&self.zone.to_string()).unwrap_or(jiff::tz::TimeZone::UTC)
-    }
-
     /// The time of a run that none of those `made` stands for, or else of the next one.
     pub fn next_run(&self, made: &[Timestamp], now: Timestamp, zones: &Zones) -> Timestamp {
-        let clocks = self.clocks(zones);
+        let clocks = clocks(&self.zone, zones);
         let untimed = self.untimed.map(|every| every.bounds(now)).map(|(last, next)| (Some(last), next));
         let timed = self.timed.iter().map(|(every, At { times, since })| {
             (times.until(*every, &clocks, now).next().filter(|last| last >= since), times.after(*every, &clocks, now))
@@ -123,7 +164,7 @@ impl ScheduleRule {
 
     /// Whether two runs have passed since the newest one. A time far in the future comes from a wrong clock.
     pub fn is_overdue(&self, newest: Timestamp, now: Timestamp, zones: &Zones) -> bool {
-        let clocks = self.clocks(zones);
+        let clocks = clocks(&self.zone, zones);
         let runs = self.timed.iter().flat_map(|(every, at)| at.times.until(*every, &clocks, now).take(2));
         BTreeSet::from_iter(runs.filter(|run| *run > newest)).len() >= 2
             || self.untimed.is_some_and(|every| now.since(newest) >= 2 * every.length())
@@ -132,7 +173,7 @@ impl ScheduleRule {
 
     /// The last and the next time for a verification, if they are set.
     pub fn verifications(&self, now: Timestamp, zones: &Zones) -> Option<(Timestamp, Timestamp)> {
-        let (clocks, all) = (self.clocks(zones), || self.verify_at.iter());
+        let (clocks, all) = (clocks(&self.zone, zones), || self.verify_at.iter());
         let last = all().filter_map(|times| times.until(times.usual_interval(), &clocks, now).next()).max();
         last.zip(all().map(|times| times.after(times.usual_interval(), &clocks, now)).min())
     }

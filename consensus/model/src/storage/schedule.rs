@@ -79,6 +79,8 @@ pub enum ScheduleError {
     Twice(&'static str),
     #[error("{0:?} is not a time of day from 00:00 to 23:59, such as 03:00, \"sat 22:30\" or \"mon-fri 18:00\"")]
     Times(String),
+    #[error("{0:?} is neither days nor a time, such as sun, \"sat 22:30\" or 05:00")]
+    Days(String),
 }
 
 /// A number of hours, days, weeks or months: `6h`.

@@ -74,8 +74,12 @@ pub(super) fn confirm_sheet(work: &mut Work<'_>, name: &TargetName) -> Result<Re
 pub(super) fn remove_target(work: &mut Work<'_>, name: &TargetName) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     named::delete(work.db, &rules::find_target(work.view, name)?)?;
-    for schedule in work.view.backup_schedules()?.iter().filter(|schedule| schedule.target == *name) {
-        named::delete(work.db, schedule)?;
+    for schedule in work.view.backup_schedules()? {
+        if schedule.target == *name {
+            named::delete(work.db, &schedule)?;
+        } else if schedule.writes_to(name) {
+            named::put(work.db, &BackupSchedule { copy_to: None, ..schedule })?;
+        }
     }
     for failure in work.view.failed_backups()?.iter().filter(|failure| failure.target == *name) {
         named::delete(work.db, failure)?;
@@ -95,12 +99,13 @@ pub(super) fn set_schedule(
 ) -> Result<Reply, Stop> {
     work.caller.at_least(if vms.is_some() { Role::Operator } else { Role::Admin })?;
     rules::find_target(work.view, target)?;
-    new.map_or(Ok(()), |_| rules::may_write(work.view, target))?;
+    new.map_or(Ok(()), |new| rules::may_schedule(work.view, new))?;
     let old = named::one::<BackupSchedule>(work.view, &rows::backup::schedule_name(target, vms))?;
     let shown = |schedule: Option<&BackupSchedule>| match schedule {
-        Some(BackupSchedule { every, keep, at, verify_at, .. }) => {
+        Some(all @ BackupSchedule { every, keep, at, verify_at, .. }) => {
             let verify = verify_at.map(|at| format!(", verify at {at}")).unwrap_or_default();
-            format!("to {target} {}{verify}", waifud_model::storage::describe(*every, at.map(|at| at.times), *keep))
+            let runs = waifud_model::storage::describe(*every, at.map(|at| at.times), *keep);
+            format!("to {target} {runs}{verify}{}", all.safeguards())
         }
         None => "none".to_owned(),
     };

@@ -11,7 +11,7 @@ use super::{
     vms::subject,
 };
 use waifud_model::{
-    backup::{Backup, BackupCommand, Damage, FailedBackup, Verdict, short_id},
+    backup::{Backup, BackupCommand, BootOutcome, BootTest, Damage, FailedBackup, Verdict, short_id},
     command::Reply,
     digest::Sha256,
     event::{EventKind, Subject},
@@ -39,6 +39,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
         BackupCommand::Fail(failure) => fail(work, failure),
         BackupCommand::Sync { target, found, gone } => sync(work, target, found, gone),
         BackupCommand::Verify(id, verdict) => verify(work, *id, verdict),
+        BackupCommand::BootTest { backup, outcome, has_screen } => boot_test(work, *backup, outcome, *has_screen),
         BackupCommand::Delete(id) => {
             let backup = of_caller(work, *id)?;
             delete(work, backup)
@@ -175,6 +176,23 @@ fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, S
         proof.booted_at = has_booted.then_some(work.now).or(proof.booted_at);
         Changes::none().set("backup", format_args!("{name}: {}", if has_booted { "booted" } else { "verified" }))
     };
+    rows::backup::put(work.db, &backup)?;
+    event(work, &backup, changes)
+}
+
+fn boot_test(work: &mut Work<'_>, id: Sha256, outcome: &BootOutcome, has_screen: bool) -> Result<Reply, Stop> {
+    let node = work.view.node(work.caller.node()?)?;
+    let mut backup = rules::find(work.view, id)?;
+    let outcome = match outcome {
+        BootOutcome::Passed => BootOutcome::Passed,
+        BootOutcome::Failed(why) => BootOutcome::Failed(cut(why)),
+        BootOutcome::Skipped(why) => BootOutcome::Skipped(cut(why)),
+    };
+    let why = outcome.reason().map(|why| format!(": {why}")).unwrap_or_default();
+    let changes = Changes::none().text("boot_test", &format!("{} {}{why}", event_text(&backup), outcome.as_str()));
+    let screen_on = node.filter(|_| has_screen).map(|node| node.name);
+    let new = BootTest { backup: id, order: backup.order, at: work.now, outcome, screen_on };
+    backup.proof.boot_test = BootTest::leading(backup.proof.boot_test.iter().chain([&new])).cloned();
     rows::backup::put(work.db, &backup)?;
     event(work, &backup, changes)
 }

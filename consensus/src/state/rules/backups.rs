@@ -3,7 +3,7 @@
 use super::{super::view::View, RuleError, bad, imports, nodes, restores, vms};
 use std::net::Ipv4Addr;
 use waifud_model::{
-    backup::{self, Backup, RestoreVm, Target},
+    backup::{self, Backup, BackupSchedule, RestoreVm, Target},
     command::CreateVm,
     digest::Sha256,
     hardware::CardMacs,
@@ -27,6 +27,18 @@ pub(in crate::state) fn may_write(view: View<'_>, name: &TargetName) -> Result<(
         bad("target", format!("the target {name} is read-only"))?;
     }
     Ok(())
+}
+
+pub(in crate::state) fn may_schedule(view: View<'_>, schedule: &BackupSchedule) -> Result<(), RuleError> {
+    may_write(view, &schedule.target)?;
+    if schedule.boot_test.is_some() && schedule.vms.is_none() {
+        bad("boot_test", "the cluster's state has no guest to boot")?;
+    }
+    match &schedule.copy_to {
+        Some(to) if *to == schedule.target => Ok(bad("copy_to", format!("the backups are in {to} already"))?),
+        Some(to) => may_write(view, to),
+        None => Ok(()),
+    }
 }
 
 pub(in crate::state) fn find(view: View<'_>, id: Sha256) -> Result<Backup, RuleError> {

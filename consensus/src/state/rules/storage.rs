@@ -84,7 +84,7 @@ pub(in crate::state) fn may_schedule(
 pub(in crate::state) fn may_retain(view: View<'_>, series: &Series) -> Result<(Option<Vm>, KeepRule), RuleError> {
     let vm = series.vm.map(|id| vms::find_changeable(view, id, None)).transpose()?;
     let rule = match (&series.target, &vm) {
-        (Some(target), vm) => view.all_schedules()?.of_backups(vm.as_ref()).remove(target),
+        (Some(target), vm) => view.all_schedules()?.of_backups_and_copies(vm.as_ref()).remove(target),
         (None, Some(vm)) => view.all_schedules()?.of_snapshots(vm),
         (None, None) => None,
     };

@@ -78,7 +78,7 @@ impl View<'_> {
 
     fn backups_where(&self, sql: &str, values: impl Params) -> Result<Vec<Backup>, ReadError> {
         let mut found = self.many(sql, values, backup::read)?;
-        found.sort_by_key(|backup| (backup.order, backup.id));
+        found.sort_by_key(Backup::rank);
         Ok(found)
     }
 }

@@ -61,7 +61,11 @@ fn missing(message: String) -> Failure {
 
 impl Choice {
     pub(super) async fn find(&self, context: &Context) -> Result<Backup, Failure> {
-        let (found, warning) = self.among(&context.value(context.client.backups(&BackupsQuery::default()).await?))?;
+        self.find_in(context, &context.value(context.client.backups(&BackupsQuery::default()).await?))
+    }
+
+    pub(super) fn find_in(&self, context: &Context, all: &[Backup]) -> Result<Backup, Failure> {
+        let (found, warning) = self.among(all)?;
         warning.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
         Ok(found)
     }

@@ -7,13 +7,14 @@ use super::super::{
 use crate::{complete, confirm, context::Context, exit::Failure, output::Row as _};
 use waifud_api::{backup::BackupSchedule, vm::Vm};
 use waifud_model::{
+    backup::{BootTimes, Safeguards},
     labels::Label,
     name::{TargetName, VmName},
     storage::{Interval, Keep, Terms, Times},
 };
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("rule").args(["every", "at", "no_at", "verify_at", "no_verify_at", "keep", "off", "now"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("rule").args(["every", "at", "no_at", "verify_at", "no_verify_at", "boot_test", "no_boot_test", "copy_to", "no_copy_to", "keep", "off", "now"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("when").multiple(true))]
 pub(crate) struct Args {
     /// The VM
@@ -46,6 +47,8 @@ pub(crate) struct Args {
     /// Verify a week after the last time again
     #[arg(long, group = "when", requires = "covered", conflicts_with = "verify_at")]
     no_verify_at: bool,
+    #[command(flatten)]
+    guards: Guards,
     /// Keep the newest backup of each of so many hours, days, weeks and months: 24h,7d,4w,6mo
     #[arg(long, value_name = "RULE", requires = "covered")]
     keep: Option<Keep>,
@@ -57,18 +60,52 @@ pub(crate) struct Args {
     now: bool,
 }
 
+#[derive(Debug, clap::Args)]
+struct Guards {
+    /// When to boot the newest backup of each VM for a test: sun, "sat 22:30" [default time: 05:00]
+    #[arg(long, value_name = "[DAYS] [HH:MM]", group = "when", requires = "covered", conflicts_with = "cluster")]
+    boot_test: Option<BootTimes>,
+    /// End the boot tests
+    #[arg(long, group = "when", requires = "covered", conflicts_with = "boot_test")]
+    no_boot_test: bool,
+    /// Copy the scheduled backups into this second target, where they expire by the same rule
+    #[arg(long, value_name = "TARGET", group = "when", requires = "covered")]
+    copy_to: Option<TargetName>,
+    /// Make no more copies; those that exist stay
+    #[arg(long, group = "when", requires = "covered", conflicts_with = "copy_to")]
+    no_copy_to: bool,
+}
+
+impl Guards {
+    /// What these options make of the old ones.
+    fn over(&self, old: &Safeguards) -> Safeguards {
+        let Safeguards { boot_test, copy_to } =
+            Safeguards { boot_test: self.boot_test, copy_to: self.copy_to.clone() }.over(old);
+        Safeguards {
+            boot_test: boot_test.filter(|_| !self.no_boot_test),
+            copy_to: copy_to.filter(|_| !self.no_copy_to),
+        }
+    }
+
+    const fn is_empty(&self) -> bool {
+        self.boot_test.is_none() && self.copy_to.is_none() && !self.no_boot_test && !self.no_copy_to
+    }
+}
+
 pub(super) async fn run(
     context: &Context,
-    Args { vm, label, all, cluster, target, every, at, no_at, verify_at, no_verify_at, keep, off, now }: Args,
+    Args { vm, label, all, cluster, target, every, at, no_at, verify_at, no_verify_at, guards, keep, off, now }: Args,
 ) -> Result<(), Failure> {
-    let is_change = !Terms { every, keep, at, verify_at }.is_empty() || no_at || no_verify_at;
+    let is_change = !Terms { every, keep, at, verify_at }.is_empty() || no_at || no_verify_at || !guards.is_empty();
     if !is_change && !off && !now {
         return context.out.list(&context.value(context.client.backup_schedules().await?));
     }
     let labels = (all || !label.is_empty()).then(|| labels(label)).transpose()?;
-    let wanted = BackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, next_at: None };
+    let mut wanted = BackupSchedule { vm, labels, cluster, target, every, keep, at, verify_at, ..Default::default() };
     if is_change {
-        change(context, &in_full(context, &wanted).await?, Dropped { at: no_at, verify_at: no_verify_at }, now).await?;
+        wanted.copy_to = guards.copy_to.clone();
+        wanted = in_full(context, &wanted).await?;
+        change(context, &wanted, Dropped { at: no_at, verify_at: no_verify_at }, &guards, now).await?;
     } else if off {
         end(context, &in_full(context, &wanted).await?, now).await?;
     }
@@ -82,10 +119,12 @@ async fn in_full(context: &Context, wanted: &BackupSchedule) -> Result<BackupSch
         // It may be an id.
         *vm = context.client.vm(vm).await?.value.name;
     }
-    if wanted.target.is_none()
-        && let [only] = context.client.backup_targets().await?.value.as_slice()
-    {
-        wanted.target = Some(only.name.clone());
+    if wanted.target.is_none() {
+        let mut all = context.client.backup_targets().await?.value;
+        all.retain(|target| Some(&target.name) != wanted.copy_to.as_ref());
+        if let [only] = all.as_slice() {
+            wanted.target = Some(only.name.clone());
+        }
     }
     Ok(wanted)
 }
@@ -99,18 +138,27 @@ fn covers(schedule: &BackupSchedule, vm: &Vm) -> bool {
         || schedule.labels.as_ref().is_some_and(|labels| vm.labels.contains_all(labels))
 }
 
-async fn change(context: &Context, wanted: &BackupSchedule, dropped: Dropped, now: bool) -> Result<(), Failure> {
+async fn change(
+    context: &Context,
+    wanted: &BackupSchedule,
+    dropped: Dropped,
+    guards: &Guards,
+    now: bool,
+) -> Result<(), Failure> {
     let Some(target) = &wanted.target else {
         // The cluster refuses it, and names its targets.
         return set_rule(context, context.client.set_backup_schedule(wanted), now).await.map(drop);
     };
     let is_its_own = |one: &&BackupSchedule| is_same(one, wanted);
-    let old = context.client.backup_schedules().await?.value.iter().find(is_its_own).map(BackupSchedule::terms);
+    let listed = context.client.backup_schedules().await?.value;
+    let (old, old_guards) = listed.iter().find(is_its_own).map(|old| (old.terms(), old.safeguards())).unzip();
+    let guards = guards.over(&old_guards.unwrap_or_default());
     let new = agree_on(context, &format!("{} to {target}", wanted.name()), old, wanted.terms(), dropped).await?;
     let Terms { every, keep, at, verify_at } = new;
-    let whole = BackupSchedule { every, keep, at, verify_at, ..wanted.clone() };
+    let Safeguards { boot_test, copy_to } = guards.clone();
+    let whole = BackupSchedule { every, keep, at, verify_at, boot_test, copy_to, ..wanted.clone() };
     set_rule(context, context.client.replace_backup_schedule(&whole), now).await?;
-    context.progress.done(&format!("{}: backups to {target}", wanted.name()), &describe_change(old, new));
+    context.progress.done(&format!("{}: backups to {target}{guards}", wanted.name()), &describe_change(old, new));
     let all = context.value(context.client.backup_schedules().await?);
     tell_next_run(context, at, all.iter().find(is_its_own).and_then(|listed| listed.next_at)).await?;
     if !all.iter().any(|schedule| schedule.cluster) {

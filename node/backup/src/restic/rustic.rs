@@ -128,6 +128,10 @@ impl Snapshot {
         ours(*self.0.tree)
     }
 
+    pub(crate) fn host(&self) -> String {
+        self.0.hostname.clone()
+    }
+
     pub(crate) fn time_ms(&self) -> u64 {
         self.0.time.timestamp().as_millisecond().try_into().unwrap_or(0)
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn contract(all: &dyn Repositories, access: &Access) {
+fn contract(all: &dyn Repositories, access: &Access, second: &Access) {
     let control = Control::default();
     let (repository, _) = all.open_or_create(access).unwrap();
     assert!(!all.open_or_create(access).unwrap().1);
@@ -33,7 +33,16 @@ fn contract(all: &dyn Repositories, access: &Access) {
     assert_eq!(other.read(&first.id, "other").unwrap(), None);
     other.verify(&first.id, &control).unwrap();
 
+    let (far, _) = all.open_or_create(second).unwrap();
+    let copy = far.copy(&*other, &first.id, vec!["y".to_owned()], &control).unwrap();
+    assert!(far.id() != other.id() && copy.id != first.id);
+    assert_eq!((&copy.host, copy.time_ms, copy.size), (&first.host, first.time_ms, first.size));
+    assert_eq!(copy.tags, [TAG, "y"]);
+
     repository.forget(&[first.id.clone(), first.id.clone()]).unwrap();
+    assert_fails!(far.copy(&*other, &first.id, Vec::new(), &control), NoBackup(_));
+    assert_eq!(far.read(&copy.id, "vm.json").unwrap().unwrap(), b"{}");
+    assert_eq!(far.list().unwrap(), [copy]);
     assert_fails!(other.verify(&first.id, &control), NoBackup(_));
     assert!(repository.prune(&control).unwrap().freed > 0);
     assert_eq!(other.list().unwrap(), [older]);
@@ -53,10 +62,11 @@ fn contract(all: &dyn Repositories, access: &Access) {
 #[test]
 fn directory_keeps_the_contract() {
     let (_dir, access, _) = in_directory();
-    contract(&Restic, &access);
+    let (_other, second, _) = in_directory();
+    contract(&Restic, &access, &second);
 }
 
 #[test]
 fn fake_keeps_the_contract() {
-    contract(&fake::FakeTarget::default(), &access("/anywhere"));
+    contract(&fake::FakeTarget::default(), &access("/anywhere"), &access(fake::FakeTarget::SECOND));
 }

@@ -336,6 +336,11 @@ impl Trials for FakeHypervisor {
         Ok(if self.world.lock().trials.contains(&id) { TrialState::On } else { TrialState::Off })
     }
 
+    async fn trial_screen(&self, id: VmId) -> Result<Vec<u8>> {
+        self.meet(HypervisorOp::Find, "look at", Some(id)).await?;
+        Ok(b"\x89PNG\r\n\x1a\n".to_vec())
+    }
+
     async fn end_trial(&self, id: VmId) -> Result<()> {
         self.meet(HypervisorOp::ForceStop, "stop", Some(id)).await?;
         self.world.lock().trials.remove(&id);

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{DomainSpec, TrialState, Trials, xml::trial_xml};
 use async_trait::async_trait;
-use virt::{error::ErrorNumber, sys};
+use virt::{error::ErrorNumber, stream::Stream, sys};
 use waifud_model::ids::VmId;
 
 const WHAT: &str = "boot for a test";
@@ -35,6 +35,24 @@ impl Trials for Libvirt {
             })
         };
         self.look.call(WHAT, self.config.look, read).await
+    }
+
+    /// From libvirt 9.0 and QEMU 7.1 on, the format is PNG.
+    async fn trial_screen(&self, id: VmId) -> Result<Vec<u8>> {
+        self.on(id, "look at", WHAT, move |session| {
+            let take = || {
+                let handle = Handle::new(session.connection.lookup_domain_by_uuid_string(&id.to_string())?);
+                let stream = Stream::new(&session.connection, 0)?;
+                handle.screenshot(&stream, 0, 0)?;
+                let (mut picture, mut part) = (Vec::new(), vec![0; 64 << 10]);
+                while let length @ 1.. = stream.recv(&mut part)?.cast_unsigned() {
+                    picture.extend(&part[..length]);
+                }
+                stream.finish().map(|()| picture)
+            };
+            take().map_err(|error| refused("take a picture of", id, &error))
+        })
+        .await
     }
 
     async fn end_trial(&self, id: VmId) -> Result<()> {

@@ -76,6 +76,7 @@ async fn disk_contract(stage: &dyn Stage, hypervisor: &dyn FullHypervisor, pools
     // A trial is no VM.
     hypervisor.begin_trial(spec).await.unwrap();
     assert_eq!(hypervisor.trial_state(vm).await.unwrap(), TrialState::On);
+    assert!(hypervisor.trial_screen(vm).await.unwrap().starts_with(b"\x89PNG"));
     assert!(hypervisor.find(vm).await.unwrap().is_none());
     for _ in 0..2 {
         hypervisor.end_trial(vm).await.unwrap();

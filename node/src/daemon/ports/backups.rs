@@ -12,7 +12,7 @@ use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
 };
-use waifud_control::ports::{self, BackupTargets, BackupsError, Probe, Upload, WantedRepository};
+use waifud_control::ports::{self, Awaited, BackupTargets, BackupsError, Probe, Upload, WantedRepository};
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,
@@ -102,6 +102,10 @@ impl BackupTargets for NodeBackups {
         Ok(self.get().await?.mark_kept(target, only).await?)
     }
 
+    async fn copy(&self, backup: &Backup, to: &Target, by: Actor) -> Result<(Backup, bool), BackupsError> {
+        Ok(self.get().await?.copy(backup, to, Some(by)).await?)
+    }
+
     async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError> {
         Ok(self.get().await?.forget(target, Some(vec![id])).await?)
     }
@@ -139,8 +143,12 @@ impl ports::Backups for NodeBackups {
         Ok(self.get().await?.verify(backup, Some(by)).await?)
     }
 
-    async fn boot(&self, backup: &Backup, vm: &Vm, expect: Option<&str>, by: Actor) -> Result<(), BackupsError> {
-        Ok(self.get().await?.boot(backup, vm, expect, by).await?)
+    async fn boot(&self, backup: &Backup, vm: &Vm, awaited: &Awaited, by: Actor) -> Result<(), BackupsError> {
+        Ok(self.get().await?.boot(backup, vm, awaited, by).await?)
+    }
+
+    async fn screen(&self, backup: Sha256) -> Result<Option<Vec<u8>>, BackupsError> {
+        Ok(self.get().await?.screen(backup).await?)
     }
 
     async fn directory(&self, backup: &Backup, query: BackupFileQuery) -> Result<Vec<BackupEntry>, BackupsError> {

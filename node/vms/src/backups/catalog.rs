@@ -3,7 +3,7 @@
 use super::Error;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use waifud_backup::{NewBackup, Stored};
+use waifud_backup::{NewBackup, Stored, TAG};
 use waifud_model::{
     backup::{BackedUp, Backup, Proof},
     digest::Sha256,
@@ -105,6 +105,15 @@ pub(super) fn is_scheduled(stored: &Stored) -> bool {
     stored.tags.iter().any(|tag| tag == "scheduled")
 }
 
+/// The tags for a copy of a backup, or of one of its copies.
+pub(super) fn copy_tags(source: &Stored, original: Sha256, scheduled: bool) -> Vec<String> {
+    let is_inherited = |tag: &&String| !["scheduled", TAG].contains(&tag.as_str()) && !tag.starts_with("copy_of=");
+    let mut tags: Vec<_> = source.tags.iter().filter(is_inherited).cloned().collect();
+    tags.push(format!("copy_of={original}"));
+    tags.extend(scheduled.then(|| "scheduled".to_owned()));
+    tags
+}
+
 /// The snapshot that says that a backup is kept. It has a host of its own, because `restic forget` counts the snapshots of each
 /// host. It is a moment older than the backup, so that restic never takes it for `latest`.
 pub(super) fn mark(backup: &Stored) -> NewBackup {
@@ -157,6 +166,7 @@ pub(super) fn record(stored: &Stored, target: &TargetName, foreign: bool) -> Opt
         proof: Proof::default(),
         deleted: false,
         foreign,
+        copy_of: value(stored, "copy_of"),
     })
 }
 

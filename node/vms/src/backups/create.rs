@@ -72,6 +72,7 @@ impl Backups {
         let repository = task.cancellable(self.when_free(target)).await??;
         let (moment, _lease) = self.node.jobs.lend(vm, &target.name, task).await?;
         let name = moment.vm.name.clone();
+        let guest = moment.vm.guest_id();
         let snapshot = moment.snapshot.id;
         let parent = moment.parent;
         let stored = self.store_moment(task, moment, target, repository, scheduled).await?;
@@ -80,6 +81,9 @@ impl Backups {
         {
             tracing::error!(%vm, backup = %parent, "{}", Damage::Differs);
             self.note_damage(parent, Some(&name), &target.name, Damage::Differs).await;
+            for copy in self.known(Some(guest)).await?.iter().filter(|backup| backup.copy_of == Some(parent)) {
+                self.note_damage(copy.id, Some(&name), &copy.target, Damage::Differs).await;
+            }
         }
         let id = stored.id.parse().map_err(|_| Error::Manifest(None))?;
         if let Err(error) = self.node.jobs.set_checkpoint(vm, snapshot, &target.name, id).await {

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!   API ────────────┬─► create ──► jobs (snapshot) ─┐
+//!                   ├─► copy ───────────────────────┤
 //!                   ├─► restore ─► pools, trial ────┼─► targets ─► repository
 //!   timer ─► upkeep ┴─► prune ──────────────────────┘
 //! ```
@@ -34,6 +35,7 @@
 
 mod catalog;
 mod control;
+mod copy;
 mod create;
 mod files;
 mod keep;
@@ -65,6 +67,7 @@ use waifud_model::{
     backup::{Backup, BackupCommand, Target},
     command::Command,
     ids::{ClusterId, NodeId, VmId},
+    level,
     name::{NodeName, TargetName},
 };
 use waifud_storage::volumes::VolumeError;
@@ -101,8 +104,14 @@ pub enum Error {
     Drill,
     #[error("another node prunes the target now")]
     Claimed,
-    #[error("the guest did not answer: {0}")]
-    NoAnswer(String),
+    #[error("could not give the guest its UEFI variables and TPM: {0}")]
+    Firmware(String),
+    #[error("{why}; the last line on its serial console is {last_line:?}")]
+    NoAnswer { why: String, last_line: String },
+    #[error("restoring its disks has taken more than {0} minutes")]
+    SlowRestore(u64),
+    #[error("could not encrypt the cluster's state for the other target")]
+    Reseal(#[from] waifud_consensus::backup::UnsealError),
 }
 
 impl From<Cancelled> for Error {
@@ -129,6 +138,8 @@ pub struct Node {
     pub domains: DomainDefaults,
     /// A directory with an empty file for each VM whose disks are being restored, or booted for a test.
     pub unfinished: PathBuf,
+    /// A directory with the pictures of boot tests.
+    pub screens: PathBuf,
     /// Whether this is a recovery drill: all targets are read-only, and nobody is notified.
     pub is_drill: bool,
     pub outbox: Arc<crate::notify::Outbox>,
@@ -142,6 +153,8 @@ pub struct Backups {
     unrecorded: Mutex<Vec<Backup>>,
     /// Held while they are proposed, because each proposal adds an event.
     recording: tokio::sync::Mutex<()>,
+    /// Held during a boot test, whose memory no record reserves.
+    booting: tokio::sync::Mutex<()>,
     /// What an earlier daemon left in [`Node::unfinished`].
     leftovers: Mutex<Vec<VmId>>,
     all_attempts: Mutex<upkeep::AllAttempts>,
@@ -158,6 +171,7 @@ impl Backups {
             targets: Default::default(),
             unrecorded: Mutex::default(),
             recording: Default::default(),
+            booting: Default::default(),
             leftovers,
             all_attempts: Mutex::default(),
             pace: pace::Pace::default(),
@@ -180,6 +194,11 @@ impl Backups {
             false if self.node.is_drill => Err(Error::Drill),
             false => Ok(()),
         }
+    }
+
+    /// Whether the cluster can record copies and boot tests.
+    fn is_fifth(&self) -> bool {
+        self.node.consensus.check_level(level::FIFTH).is_ok()
     }
 
     fn history(&self) -> u64 {

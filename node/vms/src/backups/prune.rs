@@ -52,7 +52,7 @@ impl Backups {
             let is_own = lineage.includes(history, Timestamp(stored.time_ms));
             let backup = catalog::record(stored, &target.name, !is_own || cluster != self.node.cluster)?;
             let scheduled = backup.scheduled && !kept.contains(&backup.id);
-            Some(Backup { scheduled, ..backup })
+            Some(Backup { scheduled, copy_of: backup.copy_of.filter(|_| self.is_fifth()), ..backup })
         };
         let mut found: Vec<_> = stored.iter().filter_map(record).collect();
         let foreign: BTreeSet<_> = found.iter().filter(|backup| backup.foreign).map(|backup| backup.id).collect();

@@ -163,7 +163,7 @@ impl Backups {
     }
 
     /// Records and notifies if the result shows that the backup is damaged.
-    async fn noting_damage<T>(&self, backup: &Backup, result: Result<T>) -> Result<T> {
+    pub(super) async fn noting_damage<T>(&self, backup: &Backup, result: Result<T>) -> Result<T> {
         if let Err(error @ Error::Repository(BackupError::Damaged(_) | BackupError::NoBackup(_))) = &result {
             let id = backup.id;
             // It may have expired meanwhile.

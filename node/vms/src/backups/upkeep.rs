@@ -1,4 +1,4 @@
-//! Does what needs no request: scheduled backups, their retention, the weekly checks, and the daily prune.
+//! Does what needs no request: scheduled backups, their copies and retention, the weekly checks, and the daily prune.
 //!
 //! A node does this for its own VMs, and the leader also for the cluster's state. Every round finds out again what is due,
 //! so nothing has to be remembered across a restart.
@@ -44,6 +44,8 @@ const HOUR_MS: u64 = 3_600_000;
 pub(super) enum Activity {
     /// The schedule of a VM, or of the cluster's state.
     Schedule(Option<VmId>),
+    /// The copies that schedules of other targets make of their backups.
+    Copy(Option<VmId>),
     /// The weekly check of their backups.
     Verify(Option<VmId>),
     /// The first comparison with the list since the daemon has started: the state may have been restored.
@@ -69,7 +71,12 @@ struct Due {
     activity: Activity,
     target: Target,
     vm: Option<Vm>,
+    /// What the target keeps and verifies.
     rule: Option<ScheduleRule>,
+    /// When backups are made into it; none if it gets only copies.
+    runs: Option<ScheduleRule>,
+    /// The targets from which it gets copies.
+    sources: Vec<TargetName>,
 }
 
 impl Due {
@@ -184,7 +191,14 @@ impl Backups {
                 (Activity::Sync, leads),
                 (Activity::Prune, self.may_write(target).is_ok() && self.needs_prune(target)),
             ];
-            let due = |(activity, _)| Due { activity, target: target.clone(), vm: None, rule: None };
+            let due = |(activity, _)| Due {
+                activity,
+                target: target.clone(),
+                vm: None,
+                rule: None,
+                runs: None,
+                sources: Vec::new(),
+            };
             found.extend(activities.into_iter().filter(|(_, is_due)| *is_due).map(due));
         }
         let me = self.node.id;
@@ -198,7 +212,8 @@ impl Backups {
         let (seen, unseen): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| self.node.jobs.has_seen(vm.id));
         for vm in seen.into_iter().map(Some).chain(leads.then_some(None)) {
             let all = self.known(vm.as_ref().map(Vm::guest_id)).await?;
-            let mut rules = schedules.of_backups(vm.as_ref());
+            let mut rules = schedules.of_backups_and_copies(vm.as_ref());
+            let mut all_runs = schedules.of_backups(vm.as_ref());
             let id = vm.as_ref().map(|vm| vm.id);
             for target in targets.iter().filter(|target| self.may_write(target).is_ok()) {
                 let name = &target.name;
@@ -208,12 +223,25 @@ impl Backups {
                     let series = Series { vm: id, target: Some(name.clone()) };
                     *keep = self.node.jobs.rule_in_force(series, keep.clone(), is_costly).await?;
                 }
-                let due = |activity| Due { activity, target: target.clone(), vm: vm.clone(), rule: rule.clone() };
-                if rule.as_ref().is_some_and(|rule| {
-                    rule.is_due(&backup::scheduled_at(&all, name), now, zones())
-                        || !backup::expired(&all, name, &rule.keep, zones()).is_empty()
-                }) {
-                    found.push(due(Activity::Schedule(id)));
+                let runs = all_runs.remove(name);
+                let sources = schedules.copied_to(vm.as_ref(), name);
+                let due = |activity| Due {
+                    activity,
+                    target: target.clone(),
+                    vm: vm.clone(),
+                    rule: rule.clone(),
+                    runs: runs.clone(),
+                    sources: sources.clone(),
+                };
+                if let Some(ScheduleRule { keep, .. }) = &rule {
+                    if runs.as_ref().is_some_and(|runs| runs.is_due(&backup::scheduled_at(&all, name), now, zones()))
+                        || !backup::expired(&all, name, keep, zones()).is_empty()
+                    {
+                        found.push(due(Activity::Schedule(id)));
+                    }
+                    if !backup::to_copy(&all, &sources, name, keep, zones()).is_empty() {
+                        found.push(due(Activity::Copy(id)));
+                    }
                 }
                 let last = rule.as_ref().and_then(|rule| rule.verifications(now, zones())).map(|(last, _)| last);
                 found.extend(backup::to_verify(&all, name, last, now).map(|_| due(Activity::Verify(id))));
@@ -230,10 +258,11 @@ impl Backups {
     }
 
     async fn attempt(self: Arc<Self>, due: Due, mut attempts: Attempts) -> Attempts {
-        let Due { activity, target, vm, rule } = &due;
+        let Due { activity, target, vm, rule, .. } = &due;
         let done = match (activity, rule) {
-            (Activity::Schedule(_), Some(rule)) => self.follow_schedule(vm.as_ref(), target, rule, &mut attempts).await,
-            (Activity::Schedule(_), None) => Ok(()),
+            (Activity::Schedule(_), Some(rule)) => self.follow_schedule(&due, rule, &mut attempts).await,
+            (Activity::Copy(_), Some(rule)) => self.copy_next(&due, rule, &mut attempts).await,
+            (Activity::Schedule(_) | Activity::Copy(_), None) => Ok(()),
             (Activity::Verify(_), _) => {
                 self.check_weekly(vm.as_ref(), target, due.verifications().map(|(last, _)| last)).await
             }
@@ -265,13 +294,8 @@ impl Backups {
         }
     }
 
-    async fn follow_schedule(
-        &self,
-        vm: Option<&Vm>,
-        target: &Target,
-        rule: &ScheduleRule,
-        attempts: &mut Attempts,
-    ) -> Result<()> {
+    async fn follow_schedule(&self, due: &Due, rule: &ScheduleRule, attempts: &mut Attempts) -> Result<()> {
+        let (vm, target) = (due.vm.as_ref(), &due.target);
         // An older state may have been put back. The next round then finds what the rule would cost.
         let synced = match self.targets.of(&target.name).is_synced.load(Ordering::Relaxed) {
             true => Ok(()),
@@ -282,14 +306,11 @@ impl Backups {
         };
         let guest = vm.map(Vm::guest_id);
         let now = SystemClock.now();
-        if rule.is_due(&backup::scheduled_at(&self.known(guest).await?, &target.name), now, zones())
-            && let Err(error) = self.create_timed(vm, target, rule.every).await
+        if let Some(runs) = &due.runs
+            && runs.is_due(&backup::scheduled_at(&self.known(guest).await?, &target.name), now, zones())
+            && let Err(error) = self.create_timed(vm, target, runs.every).await
         {
-            let period = rule.run_after(now, zones());
-            if !error.is_cancelled() && attempts.reported != Some((period, true)) {
-                let is_first = attempts.reported.is_none_or(|(reported, _)| reported != period);
-                attempts.reported = Some((period, self.report(vm, target, &error, is_first).await));
-            }
+            self.report_once(due, runs.run_after(now, zones()), &error, attempts).await;
             return Err(error);
         }
         let recorded = self.node.consensus.read(move |view| view.backups_of(guest)).await?;
@@ -309,6 +330,28 @@ impl Backups {
             tracing::info!(target = %target.name, error = chain(&error), "expired backups stay in their target for now");
         }
         Ok(())
+    }
+
+    /// Makes one copy, so that the newest backup of each VM has its turn before the older ones.
+    async fn copy_next(&self, due: &Due, rule: &ScheduleRule, attempts: &mut Attempts) -> Result<()> {
+        let guest = due.vm.as_ref().map(Vm::guest_id);
+        let all = self.known(guest).await?;
+        let lacking = backup::to_copy(&all, &due.sources, &due.target.name, &rule.keep, zones());
+        let Some(next) = lacking.first() else { return Ok(()) };
+        let Err(error) = self.copy(next, &due.target, None).await else { return Ok(()) };
+        // It may have expired meanwhile, or was found damaged, which has its own message.
+        if self.known(guest).await?.iter().any(|backup| backup.id == next.id && backup.is_usable()) {
+            self.report_once(due, rule.run_after(SystemClock.now(), zones()), &error, attempts).await;
+        }
+        Err(error)
+    }
+
+    /// Notifies of one failure in the `period` before each run.
+    async fn report_once(&self, due: &Due, period: Timestamp, error: &Error, attempts: &mut Attempts) {
+        if !error.is_cancelled() && attempts.reported != Some((period, true)) {
+            let is_first = attempts.reported.is_none_or(|(reported, _)| reported != period);
+            attempts.reported = Some((period, self.report(due.vm.as_ref(), &due.target, error, is_first).await));
+        }
     }
 
     async fn create_timed(&self, vm: Option<&Vm>, target: &Target, every: Interval) -> Result<()> {

@@ -13,19 +13,8 @@ use waifud_api::{
 };
 use waifud_tests::{
     cluster::{Cluster, wait},
-    lab::BackupTargets,
+    lab::{BackupTargets, WEBHOOK},
 };
-
-/// Prints the body of each POST.
-pub(crate) const WEBHOOK: &str = "from http.server import *
-class Hook(BaseHTTPRequestHandler):
-    def do_POST(self):
-        print(self.rfile.read(int(self.headers['Content-Length'])).decode(), flush=True)
-        self.do_GET()
-    def do_GET(self):
-        self.send_response(204)
-        self.end_headers()
-HTTPServer(('', 8099), Hook).serve_forever()";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {

@@ -3,12 +3,13 @@
 mod changes;
 mod copies;
 mod exports;
-pub(crate) mod failures;
+mod failures;
 mod mixed;
 pub(crate) mod older_state;
 mod quorum;
 mod retention;
 mod schedules;
+mod second_target;
 mod truth;
 
 use super::{lines::ctl, support::with_template};

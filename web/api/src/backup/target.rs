@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
+    backup::{BootTimes, Safeguards},
     labels::Labels,
     name::{NodeName, TargetName, VmName},
     size::ByteSize,
@@ -78,7 +79,7 @@ pub struct BackupTargetQuery {
     pub read_only: Option<bool>,
 }
 
-/// A schedule of backups into one target. A request without an interval, a rule and times ends it.
+/// A schedule of backups into one target. A request that names only its VMs and its target ends it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupSchedule {
@@ -114,12 +115,24 @@ pub struct BackupSchedule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub verify_at: Option<Times>,
+    /// When the newest backup of each VM is booted for a test: days, a time, or both. `sun` means `sun 05:00`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub boot_test: Option<BootTimes>,
+    /// A second target, which gets copies of the scheduled backups. They expire there by `keep`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub copy_to: Option<TargetName>,
     /// Its next run. A request cannot change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_at: Option<Time>,
 }
 
 impl BackupSchedule {
+    pub fn safeguards(&self) -> Safeguards {
+        Safeguards { boot_test: self.boot_test, copy_to: self.copy_to.clone() }
+    }
+
     pub const fn terms(&self) -> Terms {
         Terms { every: self.every, keep: self.keep, at: self.at, verify_at: self.verify_at }
     }

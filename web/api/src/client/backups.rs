@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     backup::{
-        Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget,
+        Backup, BackupCopyQuery, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget,
         BackupTargetQuery, BackupTargetSet, BackupsQuery, NotifyQuery, NotifySettings, PruneQuery, RecoverySheet,
         RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
     },
@@ -43,6 +43,16 @@ impl Client {
 
     pub async fn verify_backup(&self, id: Sha256, query: &VerifyQuery) -> Result<Answer<Backup>, ClientError> {
         self.post_job(paths::queried(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
+    }
+
+    /// Copies a backup into another target, unless that has it. Returns the copy.
+    pub async fn copy_backup(&self, id: Sha256, query: &BackupCopyQuery) -> Result<Answer<Backup>, ClientError> {
+        self.post_job(paths::queried(&paths::backup(paths::BACKUP_COPY, id), query)).await
+    }
+
+    /// The screen at the end of a backup's last boot test, as PNG.
+    pub async fn backup_screen(&self, id: Sha256) -> Result<Answer<super::backup::Backup>, ClientError> {
+        self.download(Request::get(paths::backup(paths::BACKUP_SCREEN, id))).await
     }
 
     /// Restores a backup as a new VM.

@@ -4,6 +4,7 @@ use super::{Info, Kind};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use waifud_model::{
+    backup::BootTimes,
     firewall::spelled,
     labels::Labels,
     name::{TargetName, VmName},
@@ -47,12 +48,20 @@ pub struct BackupScheduleSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub verify_at: Option<Times>,
+    /// When the newest backup of each VM is booted for a test: days, a time, or both. `sun` means `sun 05:00`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub boot_test: Option<BootTimes>,
+    /// A second target, which gets copies of the scheduled backups. They expire there by `keep`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub copy_to: Option<TargetName>,
 }
 
 impl Kind for BackupScheduleSpec {
     const INFO: Info = Info {
         kept: &["keep"],
-        refers: &[("backup_target", "target"), ("vm", "vm")],
+        refers: &[("backup_target", "target"), ("backup_target", "copy_to"), ("vm", "vm")],
         after_vms: true,
         ..Info::new("backup_schedule", "Backup schedules", &["target", "vm", "labels", "all", "cluster"])
     };

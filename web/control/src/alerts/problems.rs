@@ -16,7 +16,11 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use waifud_api::{backup::BackupStatus, problem::ProblemCode, time::Time};
+use waifud_api::{
+    backup::{BackupStatus, BootTest},
+    problem::ProblemCode,
+    time::Time,
+};
 use waifud_consensus::{Role, Status};
 use waifud_model::{
     alert::{Alert, Judge},
@@ -359,7 +363,9 @@ impl Examination<'_> {
             status.newest.is_none() && status.failure.is_none() && status.next_at.is_some_and(|at| at.0 > self.now)
         };
         let is_overdue = status.is_some_and(|status| {
-            let is_recent = [Coverage::Ok, Coverage::Partial].iter().any(|state| status.state == state.as_str());
+            let is_recent = [Coverage::Ok, Coverage::Partial, Coverage::Unbootable]
+                .iter()
+                .any(|state| status.state == state.as_str());
             status.every.is_some() && !is_recent && !awaits_first(status)
         });
         let subject = format!("{of} has no recent, verified backup");
@@ -369,6 +375,14 @@ impl Examination<'_> {
         };
         let condition = AlertCondition { kind: "backup_overdue", judge, part: "", minutes: 360 };
         self.note(condition, Some(is_overdue), subject, &body);
+        let test = status.and_then(|status| status.boot_test.as_ref());
+        let body = test.map(|test| format!("{test}.\n\nTo do: {}", test.remedy())).unwrap_or_default();
+        let subject = format!("the backup of {of} does not boot");
+        let condition = AlertCondition { kind: "boot_test_failed", judge, part: "", minutes: 0 };
+        self.note(condition, Some(test.is_some_and(BootTest::has_failed)), subject, &body);
+        let subject = format!("the boot test of {of} cannot run");
+        let condition = AlertCondition { kind: "boot_test_skipped", judge, part: "", minutes: 24 * 60 };
+        self.note(condition, Some(test.is_some_and(BootTest::is_skipped)), subject, &body);
     }
 }
 

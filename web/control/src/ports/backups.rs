@@ -2,7 +2,7 @@
 
 use super::Upload;
 use async_trait::async_trait;
-use std::fmt;
+use std::{fmt, time::Duration};
 use waifud_api::backup::{BackupEntry, BackupFileQuery};
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
@@ -34,7 +34,10 @@ pub trait Backups: Send + Sync + fmt::Debug {
     async fn verify(&self, backup: &Backup, by: Actor) -> Result<(), BackupsError>;
 
     /// Boots such a VM without network until it answers, removes it again, and records the result.
-    async fn boot(&self, backup: &Backup, vm: &Vm, expect: Option<&str>, by: Actor) -> Result<(), BackupsError>;
+    async fn boot(&self, backup: &Backup, vm: &Vm, awaited: &Awaited, by: Actor) -> Result<(), BackupsError>;
+
+    /// The screen at the end of this node's last boot test of a backup, as PNG.
+    async fn screen(&self, backup: Sha256) -> Result<Option<Vec<u8>>, BackupsError>;
 
     async fn directory(&self, backup: &Backup, query: BackupFileQuery) -> Result<Vec<BackupEntry>, BackupsError>;
 
@@ -45,6 +48,14 @@ pub trait Backups: Send + Sync + fmt::Debug {
     fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError>;
 
     async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError>;
+}
+
+/// What a boot test waits for.
+#[derive(Debug, Clone)]
+pub struct Awaited {
+    /// A text on the serial console, in place of the agent or a login.
+    pub text: Option<String>,
+    pub within: Duration,
 }
 
 /// The repositories of backups. Pruning may take hours, and must not be dropped half-way.
@@ -66,6 +77,9 @@ pub trait BackupTargets: Send + Sync + fmt::Debug {
 
     /// Notes in a target that a backup is kept; without one, all that the list has as kept.
     async fn mark_kept(&self, target: &Target, only: Option<Sha256>) -> Result<(), BackupsError>;
+
+    /// Copies a backup into a target, unless that has it. Also returns whether the cluster has recorded the copy.
+    async fn copy(&self, backup: &Backup, to: &Target, by: Actor) -> Result<(Backup, bool), BackupsError>;
 
     /// Removes a deleted backup from its target.
     async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError>;

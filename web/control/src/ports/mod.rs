@@ -26,7 +26,7 @@ mod storage;
 
 pub use agents::{AgentError, GuestAgents, NewFile};
 use async_trait::async_trait;
-pub use backups::{BackupTargets, Backups, BackupsError, WantedRepository};
+pub use backups::{Awaited, BackupTargets, Backups, BackupsError, WantedRepository};
 pub use ca_generator::{CaGenerator, GenerateCaError};
 pub use consoles::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
 pub use disk_copier::{DiskBlock, DiskBlocks, DiskCopier, Exported};

@@ -10,7 +10,7 @@ use waifud_api::{
 };
 use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
 use waifud_model::{
-    backup::{Backup, BackupSchedule, Notify, Target},
+    backup::{Backup, BackupSchedule, BootTest, Notify, Target},
     event::Subject,
     ids::VmId,
     name::{NodeName, VmName},
@@ -37,7 +37,8 @@ pub fn guests(view: &View<'_>) -> Result<BTreeMap<VmId, Vm>, ReadError> {
 
 /// `vm` is the VM that has the backup's guest now.
 pub fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
-    let Backup { id, target, of, node, at, scheduled, disks, size, added, proof, deleted, foreign, .. } = backup;
+    let Backup { id, target, of, node, at, scheduled, disks, size, added, proof, deleted, foreign, copy_of, .. } =
+        backup;
     let guest = match &of {
         Some(of) if of.frozen => "frozen",
         Some(of) if of.live => "running",
@@ -62,6 +63,18 @@ pub fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
         damage: proof.damage.map(String::from),
         deleting: deleted,
         foreign,
+        copy_of,
+        boot_test: proof.boot_test.as_ref().filter(|test| test.backup == id).map(boot_test),
+    }
+}
+
+pub fn boot_test(BootTest { backup, at, outcome, screen_on, .. }: &BootTest) -> wire::BootTest {
+    wire::BootTest {
+        result: outcome.as_str().to_owned(),
+        at: (*at).into(),
+        backup: *backup,
+        reason: outcome.reason().map(str::to_owned),
+        screen_on: screen_on.clone(),
     }
 }
 
@@ -136,7 +149,7 @@ pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::Ba
     let zone = view.settings()?.time_zone;
     let shown = |schedule: BackupSchedule| {
         let next_at = now.map(|now| schedule.rule(&zone).run_after(now, waifud_common::clock::zones()).into());
-        let BackupSchedule { vms, target, every, keep, at, verify_at } = schedule;
+        let BackupSchedule { vms, target, every, keep, at, verify_at, boot_test, copy_to } = schedule;
         let (vm, labels) = match vms.clone() {
             Some(ScheduleTarget::Vm(id)) => match view.vm(id)? {
                 Some(vm) if vm.phase == Phase::Live => (Some(vm.name), None),
@@ -154,6 +167,8 @@ pub fn schedules(view: &View<'_>, now: Option<Timestamp>) -> Result<Vec<wire::Ba
             keep: Some(keep),
             at: now.and(at).map(|at| at.times),
             verify_at: now.and(verify_at),
+            boot_test,
+            copy_to,
             next_at,
         }))
     };

@@ -1,6 +1,6 @@
 //! How well backups cover each VM, for `backup status`, the metrics and the doctor.
 
-use super::backup::{guests, shown};
+use super::backup::{boot_test, guests, shown};
 use crate::{
     Control,
     error::ControlError,
@@ -11,7 +11,7 @@ use waifud_api::backup::BackupStatus;
 use waifud_common::clock::zones;
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
-    backup::{self, Backup, Coverage, FailedBackup},
+    backup::{self, Backup, BootOutcome, BootTest, Coverage, FailedBackup, VERIFY_EVERY},
     ids::{NodeId, VmId},
     level,
     name::{PoolName, TargetName},
@@ -45,7 +45,7 @@ impl Context {
             rules.iter().map(|(to, rule)| rule.next_run(&backup::scheduled_at(backups, to), self.now, zones())).min();
         let own = || backups.iter().filter(|backup| !backup.foreign);
         // Backups in one target must not hide that those in another one have ended.
-        let is_behind = rules.iter().any(|(to, rule)| {
+        let is_behind = self.schedules.of_backups_and_copies(vm).iter().any(|(to, rule)| {
             let there = || own().filter(|backup| backup.target == *to && !backup.deleted);
             let newest = backup::newest(there());
             there().next().is_some() && newest.is_none_or(|newest| rule.is_overdue(newest.at, self.now, zones()))
@@ -58,6 +58,14 @@ impl Context {
         let node = vm.and_then(|vm| self.nodes.get(&vm.node));
         let left_out = vm.zip(node).map(|(vm, node)| node.host.not_backed_up(&vm.spec)).unwrap_or_default();
         let best = if left_out.is_empty() { Coverage::Ok } else { Coverage::Partial };
+        // Without a schedule, nothing would ever clear a failure.
+        let is_tested = vm.is_some_and(|vm| !self.schedules.boot_tests(vm, self.now, zones()).is_empty());
+        let tested = backup::last_boot_test(backups).filter(|test| match test.outcome {
+            BootOutcome::Passed => true,
+            BootOutcome::Failed(_) => is_tested || self.now.since(test.at) < VERIFY_EVERY,
+            BootOutcome::Skipped(_) => is_tested,
+        });
+        let best = if tested.is_some_and(BootTest::has_failed) { Coverage::Unbootable } else { best };
         let best = if is_behind { Coverage::Overdue } else { best };
         BackupStatus {
             vm: vm.map(|vm| vm.name.clone()),
@@ -69,6 +77,7 @@ impl Context {
             newest,
             verified_at: own().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
             booted_at: own().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
+            boot_test: tested.map(boot_test),
             failure: failure.map(|failure| format!("{}: {}", failure.target, failure.why)),
             unreachable: None,
             left_out,

@@ -8,6 +8,7 @@ const STATES = {
   ok: { shape: "running", text: "Fine" },
   partial: { shape: "warn", text: "Partial" },
   unproven: { shape: "warn", text: "Not verified" },
+  unbootable: { shape: "failed", text: "Does not boot" },
   overdue: { shape: "warn", text: "Overdue" },
   none: { shape: "off", text: "No backup" },
 };
@@ -38,16 +39,22 @@ export function lastResult({ state, failure, unreachable }) {
   return STATES[state] ?? { shape: "silent", text: word(state) };
 }
 
+/** @param {Api.BootTest} test @param {number} now */
+export const bootTestText = ({ result, at, reason }, now) =>
+  `The boot test ${result === "skipped" ? "was " : ""}${result} ${age(at, now)} ago${reason ? `: ${reason}` : ""}.`;
+
 /** What is wrong with its backups, as sentences. @param {Api.BackupStatus} status */
-export function troubleText({ failure, unreachable, left_out = [] }) {
+export function troubleText({ failure, unreachable, boot_test, left_out = [] }) {
   const leftOut = `Backups leave out ${left_out.join(", ")}. If that is intended, say so in the VM's settings, under “Back up without”.`;
-  return [failure && sentence(failure), unreachable && `${unreachable}.`, left_out.length && leftOut]
+  const unbooted = boot_test?.reason && `Boot test ${boot_test.result}: ${boot_test.reason}.`;
+  return [failure && sentence(failure), unreachable && `${unreachable}.`, unbooted, left_out.length && leftOut]
     .filter(Boolean)
     .join(" ");
 }
 
 /** @param {Api.BackupStatus} status */
-export const hasTrouble = ({ state, failure, lost }) => state !== "ok" || Boolean(failure || lost);
+export const hasTrouble = ({ state, failure, lost, boot_test }) =>
+  state !== "ok" || Boolean(failure || lost || boot_test?.reason);
 
 /** A boot also verifies the data. @param {{verified_at?: string, booted_at?: string}} proof @param {number} now */
 export function proofText({ verified_at, booted_at }, now) {

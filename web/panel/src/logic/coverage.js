@@ -42,6 +42,11 @@ export function backupFindings(statuses, vms) {
     const text = "Until it is back, the backups in it cannot be restored there, and new ones may fail.";
     found.push({ level: "bad", title: [why], text, link });
   }
+  const unbootable = present.filter(({ boot_test }) => boot_test?.result === "failed");
+  if (unbootable.length) {
+    const text = "A restore may give a guest that does not start.";
+    found.push({ level: "bad", title: ["The boot test failed for ", named(unbootable)], text, link });
+  }
   const partial = present.filter(({ newest, left_out }) => newest && left_out?.length);
   if (partial.length) {
     const text = "A restore would not bring back the data of the host's disks and directories.";
@@ -65,7 +70,7 @@ export function coverageSummary(statuses, targets, vms) {
   if (targets?.length === 0) return [["Nothing is backed up. ", { text: "Set up backups", href: "/backups" }]];
   const all = ofPresent(statuses, vms).filter(({ vm }) => vm);
   if (!all.length) return [];
-  const recent = all.filter(({ state }) => ["ok", "partial", "unproven"].includes(state)).length;
+  const recent = all.filter(({ state }) => ["ok", "partial", "unproven", "unbootable"].includes(state)).length;
   const none = all.filter(({ state }) => state === "none");
   return [
     `${recent} of ${count(all.length, "VM")} ${recent === 1 ? "has" : "have"} a recent backup.`,

@@ -19,12 +19,21 @@ function condition(backup) {
       { shape: "failed", text: "Damaged" },
       { text: sentence(backup.damage), class: "reason" },
     ];
+  if (backup.boot_test?.result === "failed")
+    return [
+      { shape: "failed", text: "Does not boot" },
+      { text: sentence(backup.boot_test.reason ?? ""), class: "reason" },
+    ];
   return backup.verified_at ? proofText(backup, store.now) : "Not verified";
 }
 
 /** @param {Api.Backup} backup */
-function origin({ vm, scheduled, guest }) {
-  const parts = [scheduled ? "Scheduled" : "Manual", vm && (GUESTS[guest] ?? guest)];
+function origin({ vm, scheduled, guest, copy_of }) {
+  const parts = [
+    scheduled ? "Scheduled" : "Manual",
+    copy_of && `copy of ${copy_of.slice(0, 8)}`,
+    vm && (GUESTS[guest] ?? guest),
+  ];
   return parts.filter(Boolean).join(", ");
 }
 

@@ -77,6 +77,8 @@ interface Dialog {
   /** Texts to copy, each with a noun for its button. */
   copies?: { what: string; text: string }[];
   qr?: string;
+  /** An image, and its text for screen readers. */
+  picture?: { source: string; text: string };
   /** A button that leaves the dialog open. */
   action?: Action;
   menu?(): Action[];

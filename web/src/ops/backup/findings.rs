@@ -42,7 +42,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     }
     let schedules = app.consensus.read(|view| view.backup_schedules()).await?;
     for Target { name, .. } in targets.iter().filter(|target| target.read_only) {
-        if schedules.iter().any(|schedule| schedule.target == *name) {
+        if schedules.iter().any(|schedule| schedule.writes_to(name)) {
             let remedy = format!("waifuctl backup target add {name} LOCATION --read-only=false");
             found.push(warning(
                 format!("the target {name} is read-only, but has schedules"),
@@ -159,6 +159,15 @@ fn coverage(all: &[BackupStatus], targets: &[Target]) -> Vec<Finding> {
             "damage in the target would go unnoticed",
             "waifuctl backup verify VM",
         ));
+    }
+    for status in all {
+        let Some(test) = status.boot_test.as_ref().filter(|test| test.reason.is_some()) else { continue };
+        let seen = format!("{}: {test}", name(status));
+        found.push(if test.has_failed() {
+            Finding::wrong(Check::BackupCoverage, seen, "a restore may give a guest that does not start", test.remedy())
+        } else {
+            Finding::warning(Check::BackupCoverage, seen, "it is tried again every half hour", test.remedy())
+        });
     }
     let devices = |status: &BackupStatus| Vec::from_iter(status.left_out.iter().map(ToString::to_string)).join(",");
     let partial = all.iter().filter(|status| status.newest.is_some() && !status.left_out.is_empty());

@@ -1,6 +1,8 @@
 //! Operations on backups. The node that answers does the work through [`Backups`](waifud_control::ports::Backups); these decide
 //! which node that is, and propose what a user has asked for.
 
+pub(crate) mod boot_test;
+pub(crate) mod copy;
 pub(crate) mod findings;
 mod fit;
 pub(crate) mod restore;
@@ -76,15 +78,18 @@ pub(crate) async fn create(
     name: Option<TargetName>,
 ) -> Result<(Done<wire::Backup>, Option<String>), Failure> {
     let (backup, is_recorded) = app.backups.create(vm, &target(app, name).await?, caller.actor.clone()).await?;
-    // The record is a command of the node, which the audit log leaves out.
+    let warning = audit(app, caller, &backup, is_recorded).await;
+    Ok((Done::unchanged(&app.consensus, view::backup::shown(backup, vm)), warning))
+}
+
+/// Records who has asked for a new backup: its record is a command of the node, which the audit log leaves out. Returns a warning.
+async fn audit(app: &App, caller: &Caller, backup: &Backup, is_recorded: bool) -> Option<String> {
     let author = Author::once(app, caller.actor.clone());
     let is_audited = is_recorded && commit(app, &author, BackupCommand::Requested(backup.id)).await.is_ok();
     if !is_audited {
         tracing::info!(actor = %caller.actor, backup = %backup.id, "the audit log lacks who has asked for a backup");
     }
-    let warning =
-        (!is_recorded).then(|| "the backup is complete, and is listed when there is a quorum again".to_owned());
-    Ok((Done::unchanged(&app.consensus, view::backup::shown(backup, vm)), warning))
+    (!is_recorded).then(|| "the backup is complete, and is listed when there is a quorum again".to_owned())
 }
 
 /// Deletes a backup. Also returns a warning if its target still has it.

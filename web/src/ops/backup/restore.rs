@@ -98,6 +98,19 @@ pub(crate) async fn plan(
     query: &RestoreQuery,
     planned: &mut Planned,
 ) -> Result<Plan, Failure> {
+    let (backup, note) = super::copy::reachable(app, backup).await?;
+    let mut plan = plan_for(app, backup, query, planned, false).await?;
+    plan.notes.extend(note);
+    Ok(plan)
+}
+
+async fn plan_for(
+    app: &App,
+    backup: Backup,
+    query: &RestoreQuery,
+    planned: &mut Planned,
+    is_trial: bool,
+) -> Result<Plan, Failure> {
     if backup.of.is_none() {
         let why = "this is a backup of the cluster's state; waifud restore creates a cluster from it";
         return Err(BackupsError::Invalid(why.to_owned()).into());
@@ -139,7 +152,7 @@ pub(crate) async fn plan(
     spec.hardware.drivers_cd = None;
     let mut wishes = Wishes {
         arch,
-        starts: !query.stopped && was.desired != Desired::Stopped,
+        starts: is_trial || (!query.stopped && was.desired != Desired::Stopped),
         node: query.node.clone(),
         preferred: None,
         replaces: holder.as_ref().map(|(old, _)| old.id),
@@ -187,6 +200,11 @@ pub(crate) async fn plan(
         if spec.cloud_init.network_config.take().is_some() {
             notes.push("it has no network-config, because that of the original may name its addresses".to_owned());
         }
+    }
+    if is_trial {
+        // It may run beside the others of its group, and needs no bridge.
+        spec.spread.clear();
+        fit::disconnect(&mut spec);
     }
     let failover = holder.as_ref().map_or(spec.failover, |(old, _)| old.spec.failover);
     let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
@@ -363,6 +381,6 @@ pub(crate) async fn run(
 /// Plans a VM that only boots for a test, and is never recorded.
 pub(crate) async fn plan_trial(app: &App, backup: Backup, node: Option<NodeName>) -> Result<Plan, Failure> {
     let to = VmName::new(format!("test-{}", hex::encode(draw::<8>(app.random.as_ref())))).ok();
-    let query = RestoreQuery { to, node, stopped: true, ..RestoreQuery::default() };
-    plan(app, backup, &query, &mut Planned::default()).await
+    let query = RestoreQuery { to, node, ..RestoreQuery::default() };
+    plan_for(app, backup, &query, &mut Planned::default(), true).await
 }

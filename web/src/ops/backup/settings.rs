@@ -21,7 +21,7 @@ use waifud_control::{
     propose::{self, Author, Done},
 };
 use waifud_model::{
-    backup::{Access, BackupCommand, BackupSchedule, Mail, Notify},
+    backup::{Access, BackupCommand, BackupSchedule, Mail, Notify, Safeguards},
     command::Command,
     name::TargetName,
     scope::Scope,
@@ -117,7 +117,7 @@ pub(crate) async fn put_target(
         if is_new { None } else { app.backup_targets.sync(&target(app, Some(name.clone())).await?).await.err() };
     let warning = unlisted
         .map(|error| format!("its backups are not listed yet; try waifuctl backup target prune {name}: {error}"));
-    let is_scheduled = app.consensus.read(|view| view.backup_schedules()).await?.iter().any(|one| one.target == name);
+    let is_scheduled = app.consensus.read(|view| view.backup_schedules()).await?.iter().any(|one| one.writes_to(&name));
     let stopped =
         (read_only && is_scheduled).then(|| format!("the schedules into {name} make no backups while it is read-only"));
     Ok(done.map(|()| warning.or(stopped)))
@@ -153,6 +153,11 @@ pub(crate) async fn remove_target(
         && let Err(error) = app.backup_targets.mark_kept(&target, None).await
     {
         warning = Some(format!("if you add it again, repeat waifuctl backup keep; not all marks are in it: {error}"));
+    }
+    let schedules = app.consensus.read(|view| view.backup_schedules()).await?;
+    if schedules.iter().any(|schedule| schedule.copy_to.as_ref() == Some(&target.name)) {
+        let ended = format!("the schedules that copied to {} make no copies any more", target.name);
+        warning = Some(warning.map_or(ended.clone(), |marks| format!("{ended}. Also, {marks}")));
     }
     Ok((commit(app, author, BackupCommand::RemoveTarget(target.name)).await?, warning))
 }
@@ -190,8 +195,16 @@ pub(crate) async fn schedule_command(
 ) -> Result<(Command, wire::BackupSchedule), Failure> {
     let key = (target.clone(), vms.clone());
     let old = app.consensus.read(move |view| view.backup_schedule(&key.0, key.1.as_ref())).await?;
+    let kept = old.as_ref().filter(|_| !query.replace).map(BackupSchedule::safeguards).unwrap_or_default();
+    let Safeguards { boot_test, copy_to } = request.safeguards().over(&kept);
     let old = old.map(|old| Timetable { every: old.every, keep: old.keep, at: old.at, verify_at: old.verify_at });
-    let new = Timetable::after(app, old, request.terms(), query)?;
+    let new = if request.terms().is_empty() && !request.safeguards().is_empty() {
+        let missing =
+            || ControlError::Field { field: "keep", why: "a new schedule needs keep, and every or at".to_owned() };
+        Some(old.filter(|_| !query.replace).ok_or_else(missing)?)
+    } else {
+        Timetable::after(app, old, request.terms(), query)?
+    };
     let shown = wire::BackupSchedule {
         target: Some(target.clone()),
         every: new.map(|new| new.every),
@@ -201,7 +214,7 @@ pub(crate) async fn schedule_command(
     };
     let command = match new {
         Some(Timetable { every, keep, at, verify_at }) => {
-            BackupCommand::SetSchedule(BackupSchedule { vms, target, every, keep, at, verify_at })
+            BackupCommand::SetSchedule(BackupSchedule { vms, target, every, keep, at, verify_at, boot_test, copy_to })
         }
         None => BackupCommand::DeleteSchedule { vms, target },
     };

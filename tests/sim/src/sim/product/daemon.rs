@@ -300,6 +300,7 @@ async fn assemble(
     tokio::spawn(waifud_control::failover::maintain(app.control.clone()));
     tokio::spawn(waifud_control::power::maintain(app.control.clone()));
     tokio::spawn(waifud_control::expiry::maintain(app.control.clone(), config.node.data_dir.join("cluster")));
+    tokio::spawn(waifud_control::boot_tests::maintain(app.control.clone(), app.clone()));
     tokio::spawn(waifud_control::alerts::maintain(app.control.clone(), host.outbox.clone()));
     tokio::spawn(waifud_control::moves::evacuation::maintain(app.control.clone()));
     network

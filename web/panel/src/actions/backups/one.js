@@ -1,11 +1,12 @@
-// What can be done to one backup: restore, verify, read files, keep, delete.
-import { send } from "../../api/client.js";
+// What can be done to one backup: restore, verify, copy, read files, keep, delete.
+import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { madeAt, shortId } from "../../logic/backups.js";
 import { store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { askToRestore } from "./restore.js";
-import { enqueueLong, nodeField, whyNotFor } from "./rights-and-fields.js";
+import { enqueueLong, nodeField, targetField, whyNotFor } from "./rights-and-fields.js";
+import { screenActions } from "./screen.js";
 
 /** @type {Field[]} */
 const BOOT_FIELDS = [
@@ -42,6 +43,28 @@ function askToVerify(backup) {
 }
 
 /** @param {Api.Backup} backup */
+async function askToCopy(backup) {
+  /** @type {Api.BackupTarget[]} */
+  const all = await read("/backup-targets");
+  const others = all.filter(({ name, read_only }) => name !== backup.target && !read_only);
+  if (!others.length)
+    throw new Error("there is no other target that can be written; an admin can add one on the page Backups");
+  ask({
+    title: `Copy the backup ${shortId(backup)}`,
+    text: "Only the data that the other target lacks is sent. The copy stays until you delete it.",
+    fields: [targetField(others), nodeField()],
+    submit: "Copy",
+    run({ target, node }) {
+      enqueueLong(`Copy backup ${shortId(backup)}`, async () => {
+        /** @type {Api.Backup} */
+        const copy = await send("POST", `/backups/${backup.id}/copy${query({ to: target, node })}`);
+        return `It is ${shortId(copy)} in ${copy.target}.`;
+      });
+    },
+  });
+}
+
+/** @param {Api.Backup} backup */
 function askToDelete(backup) {
   ask({
     title: `Delete the backup ${shortId(backup)}?`,
@@ -68,6 +91,8 @@ export function backupActions(backup) {
   return [
     ...(backup.vm ? ofVm : []),
     { label: "Verify…", name: `Verify ${id}`, reason, run: () => askToVerify(backup) },
+    ...screenActions(backup.boot_test, id),
+    ...(backup.damage ? [] : [{ label: "Copy…", name: `Copy ${id}`, reason, run: () => askToCopy(backup) }]),
     ...(backup.scheduled ? [keep] : []),
     { label: "Delete…", name: `Delete ${id}`, reason, run: () => askToDelete(backup) },
   ];

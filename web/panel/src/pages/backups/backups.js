@@ -4,6 +4,7 @@ import { backUp } from "../../actions/backups/create.js";
 import { restoreLost } from "../../actions/backups/lost.js";
 import { whyNotFor } from "../../actions/backups/rights-and-fields.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
+import { screenActions } from "../../actions/backups/screen.js";
 import { query } from "../../logic/addresses.js";
 import {
   deadNodes,
@@ -64,7 +65,11 @@ function resultActions(status, targets) {
     reason: whyNotFor(status),
     run: async () => newest && (await import("../../actions/backups/restore.js")).askToRestore(newest),
   };
-  return [...(name && newest ? [restore] : []), ...(name && !vm ? [] : [create])];
+  return [
+    ...screenActions(status.boot_test, name ?? ""),
+    ...(name && newest ? [restore] : []),
+    ...(name && !vm ? [] : [create]),
+  ];
 }
 
 /** @param {Api.BackupStatus} status @returns {Cell} */
@@ -93,7 +98,10 @@ export default view(html, (life) => {
     addTarget: () => addTarget(targets.value),
     addSchedule: () => addSchedule(targets.value),
     targetList: targetTable(() => targets.value),
-    scheduleList: scheduleTable(() => schedules.value),
+    scheduleList: scheduleTable(
+      () => schedules.value,
+      () => targets.value,
+    ),
     results: longTable({
       caption: "Last results",
       empty: "There is nothing to list.",

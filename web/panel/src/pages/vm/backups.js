@@ -56,7 +56,10 @@ export function backupsTab(vm) {
       undo: () => ({ label: "Undo the restore…", reason: whyNot("operator"), run: () => askToUndoRestore(vm()) }),
       schedule: () => addSchedule(targets.value, vm()),
       list: backupTable({ rows: () => backups.value, actions: backupActions, empty: "This VM has no backups." }),
-      scheduleList: scheduleTable(() => schedules.value?.filter((schedule) => covers(schedule, vm()))),
+      scheduleList: scheduleTable(
+        () => schedules.value?.filter((schedule) => covers(schedule, vm())),
+        () => targets.value,
+      ),
     };
   });
 }

@@ -82,6 +82,39 @@ export const backupSteps = {
     });
   },
 
+  async "a failed boot test shows its screen, and backups are copied"(page, cluster) {
+    const statuses = inventCluster()["/backup-status"];
+    const failed = { result: "failed", at: new Date().toISOString(), reason: "the guest switched itself off" };
+    Object.assign(
+      statuses.find(({ vm }) => vm === "shop-web-2"),
+      { state: "unbootable", boot_test: { ...failed, backup: ID, screen_on: "kaki" } },
+    );
+    await open(page, cluster, "/", { "/backup-status": statuses });
+    await sees(page, "The boot test failed for shop-web-2");
+    await visit(page, "/backups", "Boot test failed: the guest switched itself off.");
+    const body = await page.screenshot({ clip: { x: 0, y: 0, width: 720, height: 400 } });
+    await page.route("**/screen", (route) => route.fulfill({ contentType: "image/png", body }), { times: 1 });
+    await button(page, "Screen in the boot test of shop-web-2").click();
+    const width = await dialog(page)
+      .getByRole("img")
+      .evaluate((image) => image.decode().then(() => image.naturalWidth));
+    assert.ok(width >= 720);
+    await inspect(page);
+    await closeDialog(page);
+
+    await button(page, "Edit the schedule: All VMs to nas").click();
+    const values = { "Boot the newest at": "06:00", "Copy them to": { option: "offsite" } };
+    const { boot_test, copy_to } = (await sentBy(page, () => submit(page, "Save the schedule", values))).postDataJSON();
+    assert.deepEqual([boot_test, copy_to], ["06:00", "offsite"]);
+    await refused(page);
+
+    await visit(page, "/vms/shop-web-1/backups", "Damaged");
+    await button(page, "Copy c3c3c3c3").click();
+    assert.equal(lineOf(await sentBy(page, () => submit(page, "Copy"))), `POST /backups/${ID}/copy?to=offsite`);
+    await sees(row(page, "Copy backup c3c3c3c3"), "cannot do that");
+    await button(page, "Clear finished").click();
+  },
+
   async "a backup is restored after its plan, verified, read and deleted"(page) {
     await visit(page, "/vms/shop-web-1/backups", "Damaged");
     await row(page, "VMs with env=prod").waitFor();

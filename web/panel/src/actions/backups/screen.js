@@ -1,0 +1,31 @@
+// Shows the screen at the end of a boot test.
+import { request } from "../../api/client.js";
+import { bootTestText } from "../../logic/backups.js";
+import { store } from "../../store/store.js";
+import { ask } from "../../ui/dialog.js";
+import { whyNot } from "./rights-and-fields.js";
+
+/** @param {Api.BootTest} test */
+async function show(test) {
+  // An image that the browser fetched by itself could not say why it is missing.
+  const bytes = new Uint8Array(await (await request(`/backups/${test.backup}/screen`, {})).arrayBuffer());
+  const source = `data:image/png;base64,${btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""))}`;
+  ask({
+    title: `Boot test of the backup ${test.backup.slice(0, 8)}`,
+    text: bootTestText(test, store.now),
+    picture: { source, text: "The guest's screen at the end of the test" },
+  });
+}
+
+/** @param {Api.BootTest | undefined} test @param {string} of @returns {Action[]} */
+export const screenActions = (test, of) =>
+  test?.screen_on
+    ? [
+        {
+          label: "Screen…",
+          name: `Screen in the boot test of ${of}`,
+          reason: whyNot("operator"),
+          run: () => show(test),
+        },
+      ]
+    : [];
