@@ -55,9 +55,29 @@ pub(crate) fn clock(at: Time) -> String {
     clock_in(at, &TimeZone::system())
 }
 
-fn clock_in(Time(Timestamp(at)): Time, zone: &TimeZone) -> String {
+fn clock_in(at: Time, zone: &TimeZone) -> String {
+    local(at, zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
+}
+
+/// The date and the time that clocks in a zone show.
+pub(crate) fn local(Time(Timestamp(at)): Time, zone: &TimeZone) -> civil::DateTime {
     let at = i64::try_from(at).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    zone.to_datetime(at.unwrap_or(jiff::Timestamp::MAX)).strftime("%Y-%m-%d %H:%M:%S").to_string()
+    zone.to_datetime(at.unwrap_or(jiff::Timestamp::MAX))
+}
+
+/// Parses a day without a time: `2026-03-01`, `today`, `yesterday`, `tuesday` or `tue`. A weekday is the last one before today.
+pub(crate) fn parse_day(text: &str, today: civil::Date) -> Option<civil::Date> {
+    let text = text.trim().to_ascii_lowercase();
+    let is_named =
+        |day: &civil::Date| ["%A", "%a"].iter().any(|name| day.strftime(name).to_string().to_lowercase() == text);
+    match text.as_str() {
+        "today" => Some(today),
+        "yesterday" => today.yesterday().ok(),
+        // The parser of dates also takes a time, and drops it.
+        _ => text.parse().ok().filter(|day: &civil::Date| day.to_string() == text).or_else(|| {
+            std::iter::successors(today.yesterday().ok(), |day| day.yesterday().ok()).take(7).find(is_named)
+        }),
+    }
 }
 
 /// Parses a time as clocks here show it, with or without the date: `2026-03-01 12:30`, `12:30`. Without the date, it is
@@ -146,6 +166,25 @@ mod tests {
         }
         let shown = clock(now);
         assert_eq!(moment(&shown, now).unwrap().to_string(), "2025-10-09T08:53:20.000Z", "{shown}");
+    }
+
+    #[test]
+    fn weekday_is_the_last_one_before_today() {
+        let friday = civil::date(2027, 1, 1);
+        let day = |text| parse_day(text, friday).map(|day| day.to_string());
+        for (text, date) in [
+            ("today", "2027-01-01"),
+            ("yesterday", "2026-12-31"),
+            ("Tuesday", "2026-12-29"),
+            ("sat", "2026-12-26"),
+            ("friday", "2026-12-25"),
+            ("2026-03-01", "2026-03-01"),
+        ] {
+            assert_eq!(day(text).as_deref(), Some(date), "{text}");
+        }
+        for other in ["", "2d", "latest", "20260301", "2026-02-30", "2026-03-01 00:00", "2026-03-01T00:00:00Z"] {
+            assert_eq!(day(other), None, "{other}");
+        }
     }
 
     #[test]

@@ -93,6 +93,7 @@ pub(crate) enum Command {
     /// Show a backup
     #[command(before_help = "Examples:
   waifuctl backup show db-1
+  waifuctl backup show db-1@tuesday
   waifuctl backup show 'db-1@2026-03-01 12:00'")]
     Show {
         /// The backup: VM, VM@WHEN, or an id
@@ -135,7 +136,7 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl backup delete 5f0c21ab")]
     Delete {
-        /// The backups: VM@WHEN, or ids
+        /// The backups: ids, or VM@WHEN with a time or an age; a day alone is refused
         #[arg(required_unless_present = "vanished", value_name = "VM@WHEN")]
         backups: Vec<Choice>,
         /// All backups that have vanished from their targets
@@ -225,7 +226,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Files { path: None, .. } => list(context, &[], &[]).await,
         Command::Status => context.out.list(&context.value(context.client.backup_status().await?)),
         Command::Show { backup } => {
-            let backup = backup.find(context).await?;
+            let all = context.value(context.client.backups(&BackupsQuery::default()).await?);
+            let backup = backup.find_silently(context, &all)?;
             context.out.one(&backup, |style| details(&backup, style))
         }
         Command::Verify(args) => proof::verify(context, args).await,

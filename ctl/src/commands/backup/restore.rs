@@ -11,7 +11,7 @@ use crate::{
     wait::{self, Goal},
 };
 use waifud_api::{
-    backup::{Backup, RestoreQuery, Restored, UndoRestoreQuery},
+    backup::{Backup, BackupsQuery, RestoreQuery, Restored, UndoRestoreQuery},
     exit::Exit,
     filter::Filter,
     vm::Vm,
@@ -23,7 +23,7 @@ use waifud_model::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The backup: VM for its newest one; VM@WHEN with a time, an age such as 2d, or an id; or an id alone
+    /// The backup: VM for its newest one; VM@WHEN with a day such as tuesday, a time, an age such as 2d, or an id; or an id alone
     #[arg(required_unless_present_any = ["lost", "undo"], value_name = "VM[@WHEN]", add = complete::vms())]
     backup: Option<Choice>,
     /// Restore it beside the present VM, as a copy with this name
@@ -59,7 +59,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     }
     let query = RestoreQuery { name: None, over: to.is_none(), to, node, pool, stopped: no_start, dry_run: false };
     let Some(choice) = backup else { return lost(context, from_node, &query, dry_run).await };
-    let backup = choice.find(context).await?;
+    let all = context.value(context.client.backups(&BackupsQuery::default()).await?);
+    let backup = choice.find_silently(context, &all)?;
     let plan = show_plan(context, &backup, &query).await?;
     if dry_run {
         return Ok(());
