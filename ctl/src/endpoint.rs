@@ -13,7 +13,10 @@ use std::{
     fs::File,
     path::{Path, PathBuf},
 };
-use waifud_api::client::{Client, Config, Endpoint};
+use waifud_api::{
+    client::{Client, ClientError, Config, Endpoint},
+    exit::Exit,
+};
 use waifud_common::{
     files,
     text::{decode, decode_lossy},
@@ -144,6 +147,14 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
 /// Reads a file with PEM certificates. The text around the certificates may be in any encoding.
 pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(decode_lossy(&read(path)?).into_owned().into_bytes())
+}
+
+/// Tests a client's endpoints and token. Returns the name of the node, which is empty for the role `user`.
+pub(crate) async fn answering_node(client: &Client) -> Result<String, ClientError> {
+    match client.cluster().await {
+        Err(error) if error.exit() == Exit::NotAllowed => client.session().await.map(|_| String::new()),
+        answer => answer.map(|answer| answer.value.answered_by.to_string()),
+    }
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ impl FromStr for Caller {
         let parse = || {
             let mut words = text.split(' ');
             let (role, actor) = (words.next()?, words.next()?);
-            let role = [Role::Viewer, Role::Operator, Role::Admin].into_iter().find(|r| r.to_string() == role)?;
+            let role = Role::ALL.into_iter().find(|r| r.to_string() == role)?;
             let actor = actor.parse().ok()?;
             let labels = decode_labels(words)?;
             Some(Self { actor, role, scope: Scope::new(labels.try_into().ok()?) })

@@ -21,6 +21,7 @@ use crate::{
     digest::Sha256,
     hardware::TimeZone,
     ids::{NodeId, VmId},
+    labels::Labels,
     name::{NodeName, TargetName, VmName},
     size::ByteSize,
     storage::{At, Interval, Keep, ScheduleRule, ScheduleTarget, Times},
@@ -131,6 +132,11 @@ impl Backup {
         self.of.as_ref().map(|of| of.guest)
     }
 
+    /// The labels that its VM had, if the record has them.
+    pub fn labels(&self) -> Option<&Labels> {
+        self.of.as_ref()?.labels.as_ref()
+    }
+
     /// Whether it is neither deleted nor known to be damaged.
     pub const fn is_usable(&self) -> bool {
         !self.deleted && self.proof.damage.is_none()
@@ -164,6 +170,12 @@ pub struct BackedUp {
     pub name: VmName,
     pub live: bool,
     pub frozen: bool,
+    /// The labels in its manifest. None if it was found in its target, or made below feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<Labels>,
+    /// Whether a token with a scope has asked for it, so that such a token may delete it. Apply fills this in. Since feature level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_scope: bool,
 }
 
 /// What checks of a backup have found.

@@ -16,6 +16,7 @@ use crate::{
     sso::SsoCommand,
     storage::StorageCommand,
     template::TemplateCommand,
+    token::Role,
 };
 
 /// What version 0.4 supports, and the lowest level of a running cluster.
@@ -34,8 +35,10 @@ impl Command {
         match self {
             Self::CreateVm(create) => of_new_vm(create),
             Self::ChangeVm { change, .. } => change.level(),
-            Self::CreateApiToken(token) => of_limits(token.limits.as_ref()).max(fifth_if(!token.creators.is_empty())),
-            Self::Sso(SsoCommand::Map { rule, .. }) => of_limits(rule.limits.as_ref()),
+            Self::CreateApiToken(token) => {
+                of_rights(token.role, token.limits.as_ref()).max(fifth_if(!token.creators.is_empty()))
+            }
+            Self::Sso(SsoCommand::Map { rule, .. }) => of_rights(rule.role, rule.limits.as_ref()),
             Self::AddTemplateVersion(version) => fifth_if(version.only_for.is_some()),
             Self::ChangeTemplateVersion(change) => fifth_if(change.shared),
             Self::Template(command) => of_template_command(command),
@@ -93,8 +96,8 @@ fn of_new_vm(create: &CreateVm) -> u32 {
     settings::level_of(&create.spec).max(fifth_if(was_replaced))
 }
 
-fn of_limits(limits: Option<&TokenLimits>) -> u32 {
-    fifth_if(limits.is_some_and(|limits| limits.reaches_scope))
+fn of_rights(role: Role, limits: Option<&TokenLimits>) -> u32 {
+    fifth_if(role == Role::User || limits.is_some_and(|limits| limits.reaches_scope || limits.backups))
 }
 
 fn of_template_command(command: &TemplateCommand) -> u32 {
@@ -129,8 +132,8 @@ fn of_storage_command(command: &StorageCommand) -> u32 {
     }
 }
 
-const fn of_backup(backup: &Backup) -> u32 {
-    fifth_if(backup.copy_of.is_some() || backup.proof.boot_test.is_some())
+fn of_backup(backup: &Backup) -> u32 {
+    fifth_if(backup.copy_of.is_some() || backup.proof.boot_test.is_some() || backup.labels().is_some())
 }
 
 fn of_backup_command(command: &BackupCommand) -> u32 {

@@ -44,6 +44,9 @@ pub struct TokenLimits {
     /// With `outside: internet`, those VMs may still reach the others of the scope. Since feature level 5.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reaches_scope: bool,
+    /// Whether the holder may back up, browse, restore and undelete the VMs of the scope. Since feature level 5.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backups: bool,
 }
 
 impl TokenLimits {
@@ -63,6 +66,14 @@ impl TokenLimits {
             spec.also_reaches = RequiredLabels::of(scope.labels()).unwrap_or_default();
         }
         true
+    }
+
+    /// The same for one that takes its settings from another VM or a backup.
+    pub fn confine_copy(&self, scope: &Scope, spec: &mut VmSpec) -> bool {
+        if !self.lets_reach(scope, &spec.also_reaches) {
+            spec.also_reaches = RequiredLabels::of(scope.labels()).filter(|_| self.reaches_scope).unwrap_or_default();
+        }
+        self.confine(scope, spec)
     }
 
     /// The first new network card that a VM would get without permission. Cards that it already has may stay, because

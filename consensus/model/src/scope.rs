@@ -1,7 +1,7 @@
 //! Scopes of API tokens: a token can be limited to VMs with certain labels. Also says which object each command is
 //! about.
 
-use crate::{command::Command, ids::VmId, labels::Labels};
+use crate::{backup::Backup, command::Command, ids::VmId, labels::Labels, vm::Vm};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -23,6 +23,11 @@ impl Scope {
     /// True if it includes a VM with these labels.
     pub fn has(&self, labels: &Labels) -> bool {
         labels.contains_all(&self.0)
+    }
+
+    /// Whether lists show it a backup. `present` is the VM that has the backup's guest now; without one, the backup's labels count.
+    pub fn lists(&self, backup: &Backup, present: Option<&Vm>) -> bool {
+        self.is_whole() || present.map(|vm| &vm.spec.labels).or(backup.labels()).is_some_and(|labels| self.has(labels))
     }
 
     /// Whether these labels were neither chosen for its VMs, nor are on all of them.

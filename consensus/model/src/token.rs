@@ -115,10 +115,13 @@ pub enum SessionCommand {
     Close,
 }
 
-/// An actor's role. Ordered: each role includes the previous ones.
+/// An actor's role. Ordered: what needs a role is refused to all before it. Only a viewer does not [include](Role::includes) all
+/// of those.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
+    /// Can see, start and stop VMs and use their consoles, but read nothing else. Since feature level 5.
+    User,
     Viewer,
     /// Can read, and change VMs and templates.
     Operator,
@@ -126,9 +129,19 @@ pub enum Role {
     Admin,
 }
 
+impl Role {
+    pub const ALL: [Self; 4] = [Self::User, Self::Viewer, Self::Operator, Self::Admin];
+
+    /// Whether it allows all that the other one does.
+    pub fn includes(self, other: Self) -> bool {
+        self >= other && (self, other) != (Self::Viewer, Self::User)
+    }
+}
+
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
+            Self::User => "user",
             Self::Viewer => "viewer",
             Self::Operator => "operator",
             Self::Admin => "admin",

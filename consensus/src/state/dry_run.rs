@@ -11,18 +11,20 @@ use waifud_model::{
     backup::{BackupCommand, RestoreVm, UndoRestore},
     change::VmChange,
     command::{Actor, Command, CreateVm, SetCloudInit},
-    digest::Blake3,
+    digest::{Blake3, Sha256},
     event::Change,
     firewall::{Rule, RuleCommand},
     forward::Forward,
     host::HostCommand,
     ids::{Generation, NodeId, VmId},
+    labels::Labels,
     limits::TokenLimits,
     mesh::MeshKey,
     migration::Migration,
     name::TemplateName,
     reject::Reject,
     replica::Replica,
+    scope::Scope,
     sso::{Sso, SsoCommand},
     storage::{DiskSet, StorageCommand},
     time::Timestamp,
@@ -38,6 +40,28 @@ impl View<'_> {
     /// A VM as it would be after a backup is restored, or why that is refused.
     pub fn try_restore_backup(&self, restore: &RestoreVm) -> Result<Result<Vm, Reject>, ReadError> {
         answer(rules::backups::may_restore(*self, restore, self.log_time()?).map(|failover| failover.new))
+    }
+
+    /// Whether the scope of the caller's token allows a command. For backups and undeleting, that includes its limits.
+    pub fn try_scope(&self, caller: &Actor, command: &Command) -> Result<Result<(), Reject>, ReadError> {
+        let caller = Permissions::of(*self, caller, self.log_time()?);
+        answer(caller.and_then(|caller| rules::scope::may_issue(*self, &caller, command)).map(drop))
+    }
+
+    /// Whether a scope covers a backup. `manifest` has its labels if its record lacks them.
+    pub fn try_backup(
+        &self,
+        scope: &Scope,
+        id: Sha256,
+        manifest: Option<&Labels>,
+    ) -> Result<Result<(), Reject>, ReadError> {
+        let had_labels = manifest.map_or(Ok(()), |labels| rules::scoped_backups::had_labels(scope, id, labels));
+        Ok(answer(rules::scoped_backups::covered(*self, scope, id))?.and(had_labels))
+    }
+
+    /// Whether a token with a scope may make another manual backup of a VM.
+    pub fn try_manual_backup(&self, vm: &Vm) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::scoped_backups::may_add(*self, vm))
     }
 
     /// The VM that comes back if a restore is undone, or why that is refused.

@@ -57,7 +57,15 @@ pub(crate) fn backup(n: u8) -> Backup {
     Backup {
         id: id(n),
         target: nas(),
-        of: Some(BackedUp { vm: vm_id(0), guest: vm_id(0), name: vm_name(0), live: true, frozen: false }),
+        of: Some(BackedUp {
+            vm: vm_id(0),
+            guest: vm_id(0),
+            name: vm_name(0),
+            live: true,
+            frozen: false,
+            labels: None,
+            by_scope: false,
+        }),
         node: "node0".parse().unwrap(),
         at: Timestamp(n.into()),
         order: n.into(),

@@ -230,6 +230,24 @@ fn token_with_limits_keeps_its_bytes() {
 }
 
 #[test]
+fn rights_of_one_person_keep_their_bytes() {
+    let mut backup = crate::person::labelled(1, scope().labels());
+    backup.of.iter_mut().for_each(|of| of.by_scope = true);
+    let commands = [
+        scoped_token(3, Role::User),
+        crate::person::token(4, Quota::default()),
+        Command::Backup(waifud_model::backup::BackupCommand::Record(Box::new(backup))),
+    ];
+    let mut lines = String::new();
+    for command in commands {
+        let bytes = rmp_serde::to_vec_named(&command).unwrap();
+        assert_eq!((command.level(), rmp_serde::from_slice(&bytes).unwrap()), (level::FIFTH, command));
+        lines += &format!("{}\n", hex(&bytes));
+    }
+    expect_file!["golden/person.txt"].assert_eq(&lines);
+}
+
+#[test]
 fn first_command_stores_its_level() {
     let bytes = rmp_serde::to_vec_named(&init(level::FIFTH)).unwrap();
     assert!(bytes.ends_with(b"\xa5level\x05"), "{}", hex(&bytes));

@@ -25,6 +25,7 @@ mod limits;
 mod migrations;
 mod moving_scenario;
 mod overcommit;
+mod person;
 mod property;
 mod reboots;
 mod reference;

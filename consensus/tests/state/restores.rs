@@ -23,7 +23,7 @@ use waifud_model::{
     vm::{Desired, Vm},
 };
 
-fn undo(restored: u8, replaced: u8) -> Command {
+pub(crate) fn undo(restored: u8, replaced: u8) -> Command {
     let undo = UndoRestore { restored: vm_id(restored), replaced: vm_id(replaced), stopped: false };
     Command::Backup(BackupCommand::UndoRestore(undo))
 }

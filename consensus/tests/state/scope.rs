@@ -34,14 +34,14 @@ fn labelled(n: u8, labels: Labels) -> Command {
     Command::CreateVm(Box::new(CreateVm { spec: VmSpec { labels, ..spec() }, ..vm(n, 0) }))
 }
 
-fn relabel(n: u8, patch: &[(&str, Option<&str>)]) -> Command {
+pub(crate) fn relabel(n: u8, patch: &[(&str, Option<&str>)]) -> Command {
     let patch = patch.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned)));
     let change = VmChange { labels: LabelPatch(patch.collect()), ..VmChange::default() };
     Command::ChangeVm { vm: vm_id(n), change: Box::new(change), expect: None }
 }
 
 /// All commands of people for an existing VM.
-fn verbs(n: u8) -> Vec<Command> {
+pub(crate) fn verbs(n: u8) -> Vec<Command> {
     let (vm, expect) = (vm_id(n), None);
     let cloud_init = spec().cloud_init;
     vec![

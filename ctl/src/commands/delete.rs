@@ -86,7 +86,12 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     if !vms.is_empty() && !args.force {
         let undone = if is_final || vms.iter().any(|vm| args.erases_files_of(vm)) {
             "This cannot be undone."
-        } else if context.client.session().await.is_ok_and(|session| session.value.scope != Default::default()) {
+        } else if context
+            .client
+            .session()
+            .await
+            .is_ok_and(|session| !session.value.scope.is_empty() && !session.value.backups)
+        {
             "Only an administrator can bring them back, for a while."
         } else {
             "waifuctl undelete can bring them back for a while."

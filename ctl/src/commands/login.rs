@@ -11,7 +11,7 @@
 use crate::{
     ca_file, confirm,
     context::Ui,
-    endpoint::{Environment, Target, read_pem, read_secret},
+    endpoint::{Environment, Target, answering_node, read_pem, read_secret},
     exit::Failure,
     options::Global,
     output::{self, printable},
@@ -88,14 +88,14 @@ pub(crate) async fn run(ui: &Ui, args: Args, global: &Global) -> Result<(), Fail
     // Tests every endpoint now. Otherwise a wrong one would only be noticed at the first failover.
     for endpoint in &endpoints {
         let client = Client::new(config(vec![endpoint.clone()]))?;
-        match client.cluster().await {
-            Ok(answer) => ui.progress.done(&format!("{endpoint} answers"), answer.value.answered_by.as_str()),
+        match answering_node(&client).await {
+            Ok(node) => ui.progress.done(&format!("{endpoint} answers"), &node),
             // An unreachable endpoint may come back later; another one has to accept the token and the CA.
             Err(error @ ClientError::Unreachable(_)) if endpoints.len() > 1 => ui.hint(&format!("warning: {error}")),
             Err(error) => return Err(error.into()),
         }
     }
-    Client::new(config(endpoints.clone()))?.cluster().await?;
+    answering_node(&Client::new(config(endpoints.clone()))?).await?;
     let mut settings = ui.settings.clone();
     // A new login replaces the previous one.
     settings.contexts.remove(&name);

@@ -63,7 +63,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         context.hint(&format!("no link for another machine: {failure}"));
     }
     // Fails early if no node can be reached.
-    context.client.cluster().await?;
+    crate::endpoint::answering_node(&context.client).await?;
     let fault = |source| Failure::Io { what: "a local port", source };
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.map_err(fault)?;
     let access = Access::new(listener.local_addr().map_err(fault)?);

@@ -27,6 +27,9 @@ pub(crate) struct Limits {
     /// Longest life of its new VMs, counted from their creation: 2h. The token then cannot protect a VM [default: no limit]
     #[arg(long, value_name = "TIME", requires = "scope")]
     max_life: Option<Life>,
+    /// Let an operator back up, browse, restore and undelete the VMs of the scope
+    #[arg(long, requires = "scope")]
+    backups: bool,
     /// Maximum number of VMs in the scope, including those created by others [default: no limit]
     #[arg(long, value_name = "NUMBER", requires = "scope")]
     max_vms: Option<u64>,
@@ -44,6 +47,8 @@ pub(crate) struct Limits {
 /// The values of `--role`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum RoleArg {
+    /// Only see, start and stop VMs, and use their consoles
+    User,
     /// View
     Viewer,
     /// View, and change VMs and templates
@@ -66,6 +71,7 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
     }
     Ok(ApiTokenCreate {
         role: match role {
+            RoleArg::User => Role::User,
             RoleArg::Viewer => Role::Viewer,
             RoleArg::Operator => Role::Operator,
             RoleArg::Admin => Role::Admin,
@@ -79,6 +85,7 @@ pub(super) fn rights(role: RoleArg, scope: Vec<Label>, limits: Limits) -> Result
         forwards: limits.forward,
         outside: limits.outside,
         max_life: limits.max_life.filter(|life| *life != Life::Unlimited),
+        backups: limits.backups,
         max_vms: limits.max_vms,
         max_cpus: limits.max_cpus,
         max_memory: limits.max_memory,
@@ -116,6 +123,8 @@ pub(super) fn changed_rights(
     if names_life {
         new.max_life = named.max_life;
     }
+    // Only an operator can have that right.
+    new.backups = named.backups || (new.backups && new.role == Role::Operator);
     new.scope = named.scope.or(new.scope);
     new.max_vms = named.max_vms.or(new.max_vms);
     new.max_cpus = named.max_cpus.or(new.max_cpus);

@@ -58,7 +58,7 @@ pub(crate) enum Command {
         /// The rule's place, from 1 [default: its present one, or the last]
         #[arg(long, value_name = "NUMBER")]
         position: Option<u32>,
-        /// Drop the scope and the limits that are not given
+        /// Drop the scope, --backups and the limits that are not given
         #[arg(long)]
         replace: bool,
         /// Only show what would change

@@ -17,6 +17,8 @@ pub(crate) enum Command {
   WAIFU_TOKEN_FILE=~/.waifu-token waifuctl -H https://n1:7443 ls
   waifuctl token create --role operator --scope team=web --for web-team
   waifuctl token create --role operator --scope team=web --max-cpus 8 --max-memory 32G --bridge br-lan
+  waifuctl token create --role operator --scope owner=family --backups --max-vms 3
+  waifuctl token create --role user --scope owner=family
   waifuctl token create --role operator --scope job=ci --outside internet --max-life 2h")]
     Create {
         /// What the token allows

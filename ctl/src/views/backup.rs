@@ -29,6 +29,7 @@ fn time(backup: &Backup, style: &Style) -> String {
 fn state(backup: &Backup) -> Cell {
     let (text, tone) = match backup {
         Backup { deleting: true, .. } => ("deleting", Tone::Warn),
+        Backup { outside_scope: true, .. } => ("outside scope", Tone::Warn),
         _ if backup.damage() == Some(Damage::Vanished) => ("vanished", Tone::Bad),
         Backup { damage: Some(_), .. } => ("damaged", Tone::Bad),
         Backup { boot_test: Some(test), .. } if test.has_failed() => ("unbootable", Tone::Bad),

@@ -130,6 +130,7 @@ fn limits(token: &ApiTokenCreate, style: &Style) -> impl Iterator<Item = String>
             "outside",
             token.outside.map(|most| most.to_string()).or(token.reaches_scope().then(|| "internet+scope".to_owned())),
         ),
+        ("backups", token.backups.then(|| "yes".to_owned())),
         ("life", token.max_life.map(|most| most.to_string())),
     ];
     let devices = token.devices.iter().map(|name| format!("device={name}"));

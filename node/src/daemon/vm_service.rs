@@ -218,6 +218,7 @@ impl VmService {
             digests: Arc::default(),
             uploads: Arc::default(),
             sign_ins: Arc::default(),
+            scoped_backup: Arc::default(),
         })
     }
 

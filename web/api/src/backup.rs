@@ -84,6 +84,12 @@ pub struct Backup {
     pub damage: Option<String>,
     /// Whether it was deleted, and the target has not removed it yet.
     pub deleting: bool,
+    /// Whether a token with a scope has made it, so that such a token can delete it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_scope: bool,
+    /// Whether its VM is known to have been outside the caller's scope at that time. The caller then cannot use it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outside_scope: bool,
 }
 
 impl Backup {

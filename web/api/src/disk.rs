@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     ids::VmId,
+    labels::Labels,
     name::{DiskName, NodeName, PoolName, SnapshotName, VmName},
     size::ByteSize,
 };
@@ -54,6 +55,10 @@ pub struct HostDisk {
     /// When the disk's VM was deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted_at: Option<Time>,
+    /// The labels that the deleted VM had.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    #[schema(value_type = std::collections::BTreeMap<String, String>)]
+    pub labels: Labels,
     /// The longest time for which the disk is still kept, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_seconds: Option<u64>,

@@ -104,7 +104,7 @@ enum_schema!(
 );
 enum_schema!(
     /// [`waifud_model::token::Role`].
-    Role = waifud_model::token::Role { Viewer, Operator, Admin }
+    Role = waifud_model::token::Role { User, Viewer, Operator, Admin }
 );
 enum_schema!(
     /// [`waifud_model::event::EventKind`].

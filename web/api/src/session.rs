@@ -43,6 +43,13 @@ pub struct Session {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub max_life: Option<Life>,
+    /// Whether it can back up, browse, restore and undelete although it has a scope.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backups: bool,
+    /// The targets to which it can then back up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub backup_targets: Vec<waifud_model::name::TargetName>,
 }
 
 /// The request of a browser for a cookie.

@@ -121,6 +121,9 @@ pub struct ApiTokenCreate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub max_life: Option<Life>,
+    /// Whether an operator with a scope can back up, browse, restore and undelete its VMs. Needs feature level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backups: bool,
     /// How many VMs there may be in the scope, whoever created them. The token cannot exceed this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vms: Option<u64>,
@@ -152,6 +155,7 @@ impl ApiTokenCreate {
             forwards: Vec::new(),
             outside: None,
             max_life: None,
+            backups: false,
             max_vms: None,
             max_cpus: None,
             max_memory: None,
@@ -245,6 +249,9 @@ pub struct ApiToken {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub max_life: Option<Life>,
+    /// Whether it can back up, browse, restore and undelete the VMs of its scope.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backups: bool,
     /// How many VMs there may be in its scope. Absent if there is no limit, as in the fields below.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vms: Option<u64>,
@@ -275,6 +282,7 @@ impl From<ApiToken> for ApiTokenCreate {
             forwards: token.forwards,
             outside: None,
             max_life: token.max_life,
+            backups: token.backups,
             max_vms: token.max_vms,
             max_cpus: token.max_cpus,
             max_memory: token.max_memory,
@@ -305,11 +313,12 @@ pub fn widened(old: &ApiTokenCreate, new: &ApiTokenCreate) -> Vec<String> {
     // Without a scope, all bridges, devices and ports were allowed.
     let had_scope = old.scope.is_some();
     let options = [
-        ("--role", new.role > old.role),
+        ("--role", !old.role.includes(new.role)),
         ("--bridge", had_scope && (has_more(&old.bridges, &new.bridges) || has_more_vlans)),
         ("--device", had_scope && has_more(&old.devices, &new.devices)),
         ("--forward", had_scope && has_more(&old.forwards, &new.forwards)),
-        ("--outside", new.role != Role::Viewer && reach(new) < reach(old)),
+        ("--backups", had_scope && new.backups && !old.backups),
+        ("--outside", new.role > Role::Viewer && reach(new) < reach(old)),
         ("--max-life", is_raised(old.max_life, new.max_life)),
         ("--max-vms", is_raised(old.max_vms, new.max_vms)),
         ("--max-cpus", is_raised(old.max_cpus, new.max_cpus)),

@@ -301,6 +301,7 @@ fn token_json_is_stable() {
         outside: Default::default(),
         reaches_scope: false,
         max_life: None,
+        backups: false,
     };
     let made = ApiTokenCreated { token: "secret".to_owned(), info };
     assert!(!format!("{made:?}").contains("secret"));

@@ -57,6 +57,8 @@ pub struct Parts {
     pub digests: Arc<DigestCache>,
     pub uploads: Arc<uploads::Uploads>,
     pub sign_ins: Arc<sign_ins::SignIns>,
+    /// Held while a token with a scope makes a backup, so that simultaneous requests cannot exceed its limit.
+    pub scoped_backup: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Deref for Parts {

@@ -86,7 +86,8 @@ impl Reader {
     async fn ended(&self, consensus: &Handle) -> Option<End> {
         let (Self { caller, vm, owner, .. }, now) = (self.clone(), self.app.clock.now());
         let check = move |view: &View<'_>| {
-            let rights = rights_now(view, &caller, now)?.filter(|now| now.role >= caller.role.min(Role::Operator));
+            let rights =
+                rights_now(view, &caller, now)?.filter(|now| now.role.includes(caller.role.min(Role::Operator)));
             let Some(Caller { scope, .. }) = rights else { return Ok(Some(End::Forbidden)) };
             let Some(vm) = vm else { return Ok((!scope.has(caller.scope.labels())).then_some(End::Forbidden)) };
             if !view.sees(&scope, &SubjectKey::Vm(vm))? {

@@ -43,6 +43,11 @@ pub(crate) async fn show(app: &App, Caller { actor, role, scope }: Caller, cooki
         Some(description) => description,
         None => app.consensus.read(move |view| view::actor_text(view, actor)).await?,
     };
+    let mut backup_targets = Vec::new();
+    if limits.backups {
+        let all = app.consensus.read(|view| view.backup_targets()).await?;
+        backup_targets.extend(all.into_iter().filter(|target| !target.read_only).map(|target| target.name));
+    }
     Ok(Session {
         name,
         token_id,
@@ -55,6 +60,8 @@ pub(crate) async fn show(app: &App, Caller { actor, role, scope }: Caller, cooki
         reaches_scope: limits.reaches_scope,
         outside,
         max_life,
+        backups: limits.backups,
+        backup_targets,
     })
 }
 

@@ -82,6 +82,7 @@ pub(super) fn rights(app: &App, request: &ApiTokenCreate) -> Result<(Scope, Opti
         forwards: request.forwards.iter().copied().collect(),
         outside: if reaches_scope { Outside::Internet } else { request.outside.unwrap_or_default() },
         reaches_scope,
+        backups: request.backups,
         life: if let Some(Life::Seconds(seconds)) = request.max_life { Some(seconds) } else { None },
         quota: Quota {
             vms: request.max_vms,

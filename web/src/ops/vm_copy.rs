@@ -20,7 +20,6 @@ use waifud_model::{
     failover::FailoverPolicy,
     hardware::{CardMacs, Firmware},
     ids::{Generation, SnapshotId, VmId},
-    labels::RequiredLabels,
     level,
     name::{SnapshotName, TemplateName},
     storage::DiskSet,
@@ -77,11 +76,7 @@ pub(crate) async fn to_vm(
         spec.leave_template(version.as_ref());
         spec.protected = false;
         spec.passive = !query.active && is_passive(app, &spec);
-        if !limits.lets_reach(&caller.scope, &spec.also_reaches) {
-            let own = RequiredLabels::of(caller.scope.labels()).filter(|_| limits.reaches_scope);
-            spec.also_reaches = own.unwrap_or_default();
-        }
-        limits.confine(&caller.scope, &mut spec);
+        limits.confine_copy(&caller.scope, &mut spec);
         // A snapshot may be from before the VM was on Ceph.
         if spec.disks().any(|(pool, _)| vm.spec.disks().all(|(present, _)| present != pool)) {
             spec.failover = FailoverPolicy::Manual;

@@ -44,11 +44,7 @@ pub(crate) async fn run(
     if let Some(committed) = author.replay(&app.consensus).await? {
         return Ok(vm_changed(StatusCode::CREATED, shown(app, &author.scope, expect(committed, vm_of)?).await?));
     }
-    let HostDisks { mut disks, silent } = if headers.contains_key(HOPS) {
-        HostDisks { disks: view::own_disks(app).await?, silent: Vec::new() }
-    } else {
-        view::all_disks(app, caller).await?
-    };
+    let HostDisks { mut disks, silent } = view::disks_for(app, caller, headers.contains_key(HOPS)).await?;
     disks.retain(|disk| disk.standing == HostDisk::DELETED && disk.vm.is_some());
     disks.sort_by_key(|disk| disk.deleted_at);
     // If several deleted VMs had this name, the one deleted last is restored.

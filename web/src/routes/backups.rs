@@ -3,7 +3,7 @@
 use super::agent::broken_off_by;
 use crate::{
     app::{App, request_id},
-    auth::roles::{Admin, Operator, Viewer, WholeViewer},
+    auth::roles::{Admin, BackupOperator, Operator, Viewer, WholeViewer},
     caller::Caller,
     console::Reader,
     ops::{
@@ -65,12 +65,12 @@ pub(super) async fn show(_: WholeViewer, State(app): State<App>, Path(id): Path<
     Ok(Json(backup::shown(&app, id).await?).into_response())
 }
 
-/// Back up a VM. The answer comes when the backup is complete. This needs no quorum.
+/// Back up a VM. The answer comes when the backup is complete. This needs no quorum, unless the token has a scope.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/backups", tag = "backups", operation_id = "create_backup",
     params(("name" = String, Path), BackupQuery),
     responses((status = 201, body = Backup)))]
 pub(super) async fn create(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     request: OwnerRequest,
     name: VmRef,
     Query(query): Query<BackupQuery>,
@@ -101,7 +101,7 @@ fn created((done, warning): (Done<Backup>, Option<String>)) -> Response {
 #[utoipa::path(delete, path = "/api/v1/backups/{id}", tag = "backups", operation_id = "delete_backup", params(("id" = String, Path)),
     responses((status = 204)))]
 pub(super) async fn delete(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     State(app): State<App>,
     Path(id): Path<Sha256>,
     Keyed(key): Keyed,
@@ -201,7 +201,7 @@ pub(super) async fn copy(
     params(("id" = String, Path), RestoreQuery),
     responses((status = 201, body = Restored), (status = 200, body = Restored, description = "With `dry_run`: it could be restored")))]
 pub(super) async fn restore(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     request: OwnerRequest,
     Path(id): Path<Sha256>,
     Query(mut query): Query<RestoreQuery>,
@@ -221,7 +221,8 @@ pub(super) async fn restore(
             return request.pass_to(&caller, node).await;
         }
         let mut planned = planned.only_if(query.dry_run);
-        let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query, &mut planned).await?;
+        let plan =
+            restore::plan(&app, &caller, backup::find_for(&app, &caller, id).await?, &query, &mut planned).await?;
         if query.dry_run {
             let shown = restore::run(&app, &caller.scope, None, plan).await?;
             return Ok(with_planned(&planned, changed(StatusCode::OK, shown)));
@@ -241,7 +242,7 @@ pub(super) async fn restore(
     params(("name" = String, Path), UndoRestoreQuery),
     responses((status = 200, body = Restored)))]
 pub(super) async fn undo_restore(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     State(app): State<App>,
     name: VmRef,
     Query(query): Query<UndoRestoreQuery>,
@@ -255,7 +256,7 @@ pub(super) async fn undo_restore(
     params(("id" = String, Path), BackupFileQuery),
     responses((status = 200, body = Vec<BackupEntry>)))]
 pub(super) async fn directory(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     State(app): State<App>,
     Path(id): Path<Sha256>,
     Query(query): Query<BackupFileQuery>,
@@ -269,7 +270,7 @@ pub(super) async fn directory(
     params(("id" = String, Path), BackupFileQuery),
     responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream")))]
 pub(super) async fn file(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     State(app): State<App>,
     Path(id): Path<Sha256>,
     Query(query): Query<BackupFileQuery>,

@@ -2,7 +2,7 @@
 
 use crate::{
     app::App,
-    auth::roles::VmOperator,
+    auth::roles::{VmOperator, VmUser},
     console::{self, HYPERVISOR_WITHIN, Place, Reader, pass_on},
     ops::console_open,
     problem::Failure,
@@ -39,7 +39,7 @@ const FRAME_MAX: usize = 1 << 20;
         (status = 426, description = "The request is not a WebSocket \
                                       handshake", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn console(
-    VmOperator(caller): VmOperator,
+    VmUser(caller): VmUser,
     State(app): State<App>,
     name: VmRef,
     Query(query): Query<ConsoleQuery>,
@@ -71,7 +71,7 @@ pub(super) async fn console(
         (status = 426, description = "The request is not a WebSocket \
                                       handshake", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn vnc(
-    VmOperator(caller): VmOperator,
+    VmUser(caller): VmUser,
     State(app): State<App>,
     name: VmRef,
     request: Request,

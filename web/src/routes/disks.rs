@@ -3,7 +3,7 @@
 use super::backups::attachment;
 use crate::{
     app::App,
-    auth::roles::{Admin, Operator, Viewer, WholeViewer},
+    auth::roles::{Admin, BackupOperator, Operator, Viewer, WholeViewer, may_use_backups},
     ops::{answer::vm_changed, disk_attach, disk_delete, disk_export, owner::OwnerRequest, vm_adopt, vm_undelete},
     problem::Failure,
     request::{
@@ -20,10 +20,11 @@ use waifud_api::{
     disk::{AttachQuery, DiskCopyQuery, ExportQuery, HostDisks, UndeleteQuery, Unrecorded},
     vm::Vm,
 };
-use waifud_control::error::ControlError;
-use waifud_model::{name::NodeName, reject::Reject};
+use waifud_model::name::NodeName;
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
+///
+/// A token with a scope needs the right `backups`, and gets only the disks of its deleted VMs.
 #[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
     responses((status = 200, body = HostDisks)))]
 pub(super) async fn list(
@@ -31,15 +32,8 @@ pub(super) async fn list(
     State(app): State<App>,
     headers: HeaderMap,
 ) -> Result<Json<HostDisks>, Failure> {
-    if !caller.scope.is_whole() {
-        return Err(ControlError::rejected(Reject::VmsOnly).into());
-    }
-    let found = if headers.contains_key(HOPS) {
-        HostDisks { disks: view::own_disks(&app).await?, silent: Vec::new() }
-    } else {
-        view::all_disks(&app, &caller).await?
-    };
-    Ok(Json(found))
+    may_use_backups(&app, &caller).await?;
+    Ok(Json(view::disks_for(&app, &caller, headers.contains_key(HOPS)).await?))
 }
 
 /// Delete a disk that no VM uses.
@@ -132,7 +126,7 @@ pub(super) async fn copy(
 #[utoipa::path(post, path = "/api/v1/vms/{name}/undelete", tag = "vms", params(("name" = String, Path), UndeleteQuery),
     responses((status = 201, body = Vm)))]
 pub(super) async fn undelete(
-    Operator(caller): Operator,
+    BackupOperator(caller): BackupOperator,
     State(app): State<App>,
     name: VmRef,
     Query(query): Query<UndeleteQuery>,

@@ -3,7 +3,7 @@
 use super::sse;
 use crate::{
     app::App,
-    auth::roles::{Admin, Viewer},
+    auth::roles::{Admin, AnyRole, Viewer},
     caller::Caller,
     problem::Failure,
     request::extract::{ObjectPath, Query},
@@ -24,8 +24,10 @@ use waifud_api::{
     headers::{EVENT_STREAM, LAST_EVENT_ID},
     history::{AuditEntry, AuditQuery, History, HistoryQuery},
     schema,
+    select::SubjectSelector,
 };
 use waifud_control::error::{ControlError, Missing};
+use waifud_model::{event::SubjectKind, token::Role};
 
 /// How often a comment is sent while nothing else is, so that proxies and sleeping laptops do not consider the stream
 /// dead.
@@ -33,15 +35,22 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// List events, oldest first, or follow them live.
 ///
-/// With `Accept: text/event-stream` the answer is a live stream that begins after `Last-Event-ID` or `since`.
+/// With `Accept: text/event-stream` the answer is a live stream that begins after `Last-Event-ID` or `since`. The role `user`
+/// gets only the events of VMs.
 #[utoipa::path(get, path = "/api/v1/events", tag = "events", params(EventsQuery),
     responses((status = 200, content((Vec<Event> = "application/json"), (String = "text/event-stream")))))]
 pub(super) async fn events(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     State(app): State<App>,
-    Query(query): Query<EventsQuery>,
+    Query(mut query): Query<EventsQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
+    if caller.role == Role::User {
+        let subject = query.subject.get_or_insert(SubjectSelector { kind: SubjectKind::Vm, name: None });
+        if subject.kind != SubjectKind::Vm {
+            return Err(Failure::NotAllowed { needed: Role::Viewer, role: caller.role });
+        }
+    }
     let live = headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).is_some_and(|v| v.contains(EVENT_STREAM));
     if live { stream(&app, caller, query, &headers).await } else { list(&app, caller, query).await }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     app::App,
-    auth::{cookie, roles::Viewer},
+    auth::{cookie, roles::AnyRole},
     ops::{
         answer::{changed, warned},
         session,
@@ -22,7 +22,7 @@ use waifud_api::session::{Session, SignIn, SignInLink};
 #[utoipa::path(get, path = "/api/v1/session", tag = "tokens", operation_id = "show_session",
     responses((status = 200, body = Session)))]
 pub(super) async fn show(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     State(app): State<App>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
@@ -54,7 +54,7 @@ pub(super) async fn sign_in(
 /// A session from a one-time link is revoked, with those that its own links have opened. An API token stays valid.
 #[utoipa::path(delete, path = "/api/v1/session", tag = "tokens", operation_id = "sign_out",
     responses((status = 204)))]
-pub(super) async fn sign_out(Viewer(caller): Viewer, State(app): State<App>, Keyed(key): Keyed) -> Response {
+pub(super) async fn sign_out(AnyRole(caller): AnyRole, State(app): State<App>, Keyed(key): Keyed) -> Response {
     let answer = (StatusCode::NO_CONTENT, cookie::header(None)).into_response();
     match session::close(&app, &caller.author(key)).await {
         Ok(()) => answer,
@@ -68,7 +68,7 @@ pub(super) async fn sign_out(Viewer(caller): Viewer, State(app): State<App>, Key
 #[utoipa::path(post, path = "/api/v1/session/links", tag = "tokens", operation_id = "create_sign_in_link",
     responses((status = 201, body = SignInLink)))]
 pub(super) async fn create_link(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     State(app): State<App>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {

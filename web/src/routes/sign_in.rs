@@ -5,7 +5,7 @@ use crate::{
         App,
         sign_ins::{Decision, WAITS_FOR},
     },
-    auth::{bearer::Remote, cookie, roles::Viewer},
+    auth::{bearer::Remote, cookie, roles::AnyRole},
     ops::{
         login_codes::{self, Code},
         owner::OwnerRequest,
@@ -112,7 +112,7 @@ pub(super) async fn poll(State(app): State<App>, request: KeyedJson<LoginPoll>) 
 #[utoipa::path(get, path = "/api/v1/session/codes/{code}", tag = "tokens", operation_id = "show_login_code",
     params(("code" = String, Path)), responses((status = 200, body = WaitingLogin)))]
 pub(super) async fn show_code(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     request: OwnerRequest,
     Path(code): Path<Code>,
 ) -> Result<Response, Failure> {
@@ -126,7 +126,7 @@ pub(super) async fn show_code(
 #[utoipa::path(post, path = "/api/v1/session/codes/{code}", tag = "tokens", operation_id = "approve_login_code",
     params(("code" = String, Path)), responses((status = 204)))]
 pub(super) async fn approve(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     request: OwnerRequest,
     Path(code): Path<Code>,
     _: Keyed,
@@ -143,7 +143,7 @@ pub(super) async fn approve(
 #[utoipa::path(delete, path = "/api/v1/session/codes/{code}", tag = "tokens", operation_id = "refuse_login_code",
     params(("code" = String, Path)), responses((status = 204)))]
 pub(super) async fn refuse(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     request: OwnerRequest,
     Path(code): Path<Code>,
     _: Keyed,

@@ -40,6 +40,7 @@ use waifud_model::{
     event::EventPosition,
     ids::{NodeId, VmId},
     scope::Scope,
+    token::Role,
 };
 
 /// The number of events read at once: at most a few hundred kilobytes.
@@ -195,7 +196,10 @@ impl Feed {
     async fn take_observations(&mut self) -> Result<(), FeedError> {
         let now = self.observed.borrow().clone();
         let before = std::mem::replace(&mut self.shown, now.clone());
-        let difference = difference(&before, &now);
+        let mut difference = difference(&before, &now);
+        if self.reader.role == Role::User {
+            difference.nodes.clear();
+        }
         if difference.is_empty() {
             return Ok(());
         }

@@ -2,7 +2,8 @@
 
 use crate::{
     app::App,
-    auth::roles::VmOperator,
+    auth::roles::{VmOperator, VmUser},
+    caller::Caller,
     ops::{
         answer::{tagged, vm_changed, vm_unchanged, warned, with_warning},
         domains, lost_protection, references,
@@ -118,14 +119,14 @@ pub(super) async fn delete(
 #[utoipa::path(post, path = "/api/v1/vms/{name}/start", tag = "vms", params(("name" = String, Path)),
     responses((status = 200, body = Vm)))]
 pub(super) async fn start(
-    operator: VmOperator,
+    VmUser(caller): VmUser,
     app: State<App>,
     name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     key: Keyed,
 ) -> Result<Response, Failure> {
-    power(operator, app, name, headers, expect, key, PowerChange { desired: Desired::Running, grace: None }).await
+    power(caller, app, name, headers, expect, key, PowerChange { desired: Desired::Running, grace: None }).await
 }
 
 /// Stop a VM. It keeps its disks and address.
@@ -134,7 +135,7 @@ pub(super) async fn start(
 #[utoipa::path(post, path = "/api/v1/vms/{name}/stop", tag = "vms", params(("name" = String, Path), GraceQuery),
     responses((status = 200, body = Vm)))]
 pub(super) async fn stop(
-    operator: VmOperator,
+    VmUser(caller): VmUser,
     app: State<App>,
     name: VmRef,
     Query(query): Query<GraceQuery>,
@@ -143,41 +144,41 @@ pub(super) async fn stop(
     key: Keyed,
 ) -> Result<Response, Failure> {
     let change = PowerChange { desired: Desired::Stopped, grace: query.grace };
-    power(operator, app, name, headers, expect, key, change).await
+    power(caller, app, name, headers, expect, key, change).await
 }
 
 /// Pause a VM. Its memory is kept, and the guest executes nothing until it is resumed.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/pause", tag = "vms", params(("name" = String, Path)),
     responses((status = 200, body = Vm)))]
 pub(super) async fn pause(
-    operator: VmOperator,
+    VmOperator(caller): VmOperator,
     app: State<App>,
     name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     key: Keyed,
 ) -> Result<Response, Failure> {
-    power(operator, app, name, headers, expect, key, PowerChange { desired: Desired::Paused, grace: None }).await
+    power(caller, app, name, headers, expect, key, PowerChange { desired: Desired::Paused, grace: None }).await
 }
 
 /// Resume a paused VM.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/resume", tag = "vms", params(("name" = String, Path)),
     responses((status = 200, body = Vm)))]
 pub(super) async fn resume(
-    operator: VmOperator,
+    VmOperator(caller): VmOperator,
     app: State<App>,
     name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     key: Keyed,
 ) -> Result<Response, Failure> {
-    power(operator, app, name, headers, expect, key, PowerChange { desired: Desired::Running, grace: None }).await
+    power(caller, app, name, headers, expect, key, PowerChange { desired: Desired::Running, grace: None }).await
 }
 
 /// Changes a VM's power state. If the cluster has no quorum, the VM's node does it alone, and the header
 /// `waifu-warning` says so.
 async fn power(
-    VmOperator(caller): VmOperator,
+    caller: Caller,
     State(app): State<App>,
     name: VmRef,
     headers: HeaderMap,
@@ -197,7 +198,7 @@ async fn power(
 #[utoipa::path(post, path = "/api/v1/vms/{name}/reboot", tag = "vms", params(("name" = String, Path), GraceQuery),
     responses((status = 200, body = Vm)))]
 pub(super) async fn reboot(
-    VmOperator(caller): VmOperator,
+    VmUser(caller): VmUser,
     State(app): State<App>,
     name: VmRef,
     Query(query): Query<GraceQuery>,

@@ -2,7 +2,7 @@
 
 use crate::{
     app::App,
-    auth::roles::{Viewer, VmOperator},
+    auth::roles::{AnyRole, VmOperator},
     ops::{
         answer::{changed, located, part, shown, tagged},
         owner, vm_create,
@@ -42,7 +42,7 @@ pub(super) fn filter_of(text: Option<String>) -> Result<Filter, Failure> {
 #[utoipa::path(get, path = "/api/v1/vms", tag = "vms", operation_id = "list_vms", params(VmListQuery),
     responses((status = 200, body = Vec<Vm>)))]
 pub(super) async fn list(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     State(app): State<App>,
     Extension(list): Extension<Arc<VmList>>,
     Query(query): Query<VmListQuery>,
@@ -87,7 +87,7 @@ pub(super) async fn create(
 #[utoipa::path(get, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "show_vm", params(("name" = String, Path)),
     responses((status = 200, body = Vm), (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(
-    Viewer(caller): Viewer,
+    AnyRole(caller): AnyRole,
     State(app): State<App>,
     name: VmRef,
     headers: HeaderMap,

@@ -13,8 +13,18 @@ pub(crate) async fn own(app: &App) -> Result<Vec<HostDisk>, Failure> {
     app.disks.list().await.map_err(Failure::Disks)
 }
 
+/// The disks of all nodes, or with `here` only of this one. A scope has only those of its deleted VMs.
+pub(crate) async fn for_caller(app: &App, caller: &Caller, here: bool) -> Result<HostDisks, Failure> {
+    let mut found =
+        if here { HostDisks { disks: own(app).await?, silent: Vec::new() } } else { all(app, caller).await? };
+    if !caller.scope.is_whole() {
+        found.disks.retain(|disk| disk.standing == HostDisk::DELETED && caller.scope.has(&disk.labels));
+    }
+    Ok(found)
+}
+
 /// The disks of all nodes, ordered by node and file name.
-pub(crate) async fn all(app: &App, caller: &Caller) -> Result<HostDisks, Failure> {
+async fn all(app: &App, caller: &Caller) -> Result<HostDisks, Failure> {
     let nodes = app.consensus.read(|view| view.hosts()).await?;
 
     let answers = join_all(nodes.iter().map(|node| of_node(app, caller, node))).await;

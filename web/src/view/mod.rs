@@ -27,7 +27,7 @@ mod template_revision;
 pub(crate) mod token;
 
 pub(crate) use cluster::{https_cas, status as cluster_status};
-pub(crate) use disks::{all as all_disks, own as own_disks};
+pub(crate) use disks::{for_caller as disks_for, own as own_disks};
 pub(crate) use document_digests::{DigestKey, hide as hide_document_digests};
 pub(crate) use event::{DocumentAccess, Names as EventNames, actor_text, query as event_query, wire as event};
 pub(crate) use find_vm::find as find_vm;

@@ -75,7 +75,9 @@ fn shown(view: &View<'_>, scope: &Scope, node: String, record: Record) -> Result
         },
         Object::NewVm(name) => (format!("vm/{name}"), scope.is_whole()),
         Object::Template(name) => (format!("template/{name}"), true),
-        Object::Backup(id) => (format!("backup/{}", short_id(id)), scope.is_whole()),
+        Object::Backup(id) => {
+            (format!("backup/{}", short_id(id)), scope.is_whole() || view.try_backup(scope, id, None)?.is_ok())
+        }
         Object::Target(name) => (format!("target/{name}"), scope.is_whole()),
         Object::Cluster => ("cluster".to_owned(), scope.is_whole()),
     };

@@ -58,6 +58,7 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         outside: limits.map(|limits| limits.outside).unwrap_or_default(),
         reaches_scope: limits.is_some_and(|limits| limits.reaches_scope),
         max_life: limits.and_then(|limits| limits.life).map(Life::Seconds),
+        backups: limits.is_some_and(|limits| limits.backups),
         max_vms: quota.vms,
         max_cpus: quota.cpus,
         max_memory: quota.memory,

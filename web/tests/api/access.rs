@@ -22,6 +22,18 @@ const OPERATORS: [&str; 10] = [
     "/api/v1/tasks",
 ];
 
+/// All that the role `user` may do, beside its own sessions.
+const USERS: [&str; 8] = [
+    "GET /api/v1/vms",
+    "GET /api/v1/vms/web-1",
+    "GET /api/v1/vms/web-1/console",
+    "GET /api/v1/vms/web-1/vnc",
+    "GET /api/v1/events",
+    "POST /api/v1/vms/web-1/start",
+    "POST /api/v1/vms/web-1/stop",
+    "POST /api/v1/vms/web-1/reboot",
+];
+
 /// Every operation that the API's OpenAPI document lists.
 async fn operations(cluster: &Cluster) -> Vec<(Method, String)> {
     let document: Value = cluster.nodes[0].get("/api/v1/openapi.json").await.json();
@@ -94,6 +106,19 @@ async fn roles_limit_every_operation() {
         let may = reads && !secrets || OPERATORS.iter().any(|prefix| path.starts_with(prefix));
         let may = may && !path.ends_with("/release") || path.ends_with("/prune");
         assert_eq!(operator == StatusCode::FORBIDDEN, !may, "operator {method} {path}");
+    }
+}
+
+#[tokio::test]
+async fn user_is_refused_all_but_a_few_operations() {
+    let cluster = Cluster::start(1).await;
+    let mut operations = operations(&cluster).await;
+    operations.push((Method::GET, "/api/v1/openapi.json".to_owned()));
+    for (method, path) in operations {
+        let status = cluster.nodes[0].call_as(Role::User, json(method.clone(), &path, "{}")).await.status;
+        let is_own = path.starts_with("/api/v1/session") || PUBLIC.contains(&path.as_str());
+        let may = is_own || USERS.contains(&format!("{method} {path}").as_str());
+        assert_eq!(status == StatusCode::FORBIDDEN, !may, "{method} {path}: {status}");
     }
 }
 

@@ -10,7 +10,7 @@ use waifud_model::{
     vm::Vm,
 };
 
-fn disk(node: &str, vm: &Vm, standing: &str) -> HostDisk {
+pub(crate) fn disk(node: &str, vm: &Vm, standing: &str) -> HostDisk {
     HostDisk {
         pool: Default::default(),
         node: node.parse().unwrap(),
@@ -24,6 +24,7 @@ fn disk(node: &str, vm: &Vm, standing: &str) -> HostDisk {
         path: None,
         deleted_at: Some(vm.created_at.into()),
         kept_seconds: None,
+        labels: vm.spec.labels.clone(),
     }
 }
 

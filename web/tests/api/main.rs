@@ -31,6 +31,7 @@ mod objects;
 mod openapi;
 mod pages;
 mod panel;
+mod person;
 mod placement;
 mod problems;
 mod protections;

@@ -31,6 +31,8 @@ enum Rule {
     Own,
     /// Returns data that every caller may read.
     Readable,
+    /// Forbidden, unless the token has the right `backups`.
+    Backups,
     /// Forbidden for tokens with a scope.
     Forbidden,
 }
@@ -134,13 +136,13 @@ const OPERATIONS: [(&str, &str, Rule); 188] = [
     ("get", "/api/v1/backups", Rule::Lists),
     ("get", "/api/v1/backup-status", Rule::Lists),
     ("get", "/api/v1/backups/{id}", Rule::Forbidden),
-    ("delete", "/api/v1/backups/{id}", Rule::Forbidden),
+    ("delete", "/api/v1/backups/{id}", Rule::Backups),
     ("post", "/api/v1/backups/{id}/verify", Rule::Forbidden),
-    ("post", "/api/v1/backups/{id}/restore", Rule::Forbidden),
-    ("post", "/api/v1/vms/{name}/undo-restore", Rule::Forbidden),
-    ("get", "/api/v1/backups/{id}/directory", Rule::Forbidden),
-    ("get", "/api/v1/backups/{id}/file", Rule::Forbidden),
-    ("post", "/api/v1/vms/{name}/backups", Rule::Forbidden),
+    ("post", "/api/v1/backups/{id}/restore", Rule::Backups),
+    ("post", "/api/v1/vms/{name}/undo-restore", Rule::Backups),
+    ("get", "/api/v1/backups/{id}/directory", Rule::Backups),
+    ("get", "/api/v1/backups/{id}/file", Rule::Backups),
+    ("post", "/api/v1/vms/{name}/backups", Rule::Backups),
     ("post", "/api/v1/cluster/backups", Rule::Forbidden),
     ("get", "/api/v1/backup-targets", Rule::Forbidden),
     ("put", "/api/v1/backup-targets/{name}", Rule::Forbidden),
@@ -192,13 +194,13 @@ const OPERATIONS: [(&str, &str, Rule); 188] = [
     ("post", "/api/v1/cluster/https-ca/retire", Rule::Forbidden),
     ("post", "/api/v1/cluster/node-ca", Rule::Forbidden),
     ("post", "/api/v1/cluster/backup", Rule::Forbidden),
-    ("get", "/api/v1/disks", Rule::Forbidden),
+    ("get", "/api/v1/disks", Rule::Backups),
     ("delete", "/api/v1/disks/{node}/{file}", Rule::Forbidden),
     ("post", "/api/v1/disks/{node}/{file}/attach", Rule::Forbidden),
     ("post", "/api/v1/disks/{node}/{file}/copy", Rule::Forbidden),
     ("get", "/api/v1/disks/{node}/{file}/export", Rule::Forbidden),
     ("get", "/api/v1/vms/{name}/export", Rule::Forbidden),
-    ("post", "/api/v1/vms/{name}/undelete", Rule::Forbidden),
+    ("post", "/api/v1/vms/{name}/undelete", Rule::Backups),
     ("post", "/api/v1/vms/{name}/adopt", Rule::Forbidden),
     ("get", "/api/v1/unrecorded", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/release", Rule::Forbidden),
@@ -242,6 +244,13 @@ impl Bearer {
         Self::with(node, made.json()["token"].as_str().unwrap())
     }
 
+    /// The same for an operator with the right to use backups.
+    pub(crate) async fn with_backups(node: &Node) -> Self {
+        let made = node.post("/api/v1/tokens", r#"{"role":"operator","scope":{"team":"web"},"backups":true}"#).await;
+        assert_eq!(made.json()["info"]["backups"], true, "{}", made.text());
+        Self::with(node, made.json()["token"].as_str().unwrap())
+    }
+
     /// Uses an existing token with a node.
     pub(crate) fn with(node: &Node, token: &str) -> Self {
         let router = node.router.clone().layer(from_fn_with_state(node.app.clone(), bearer::identify));
@@ -257,7 +266,7 @@ impl Bearer {
         Answer::read(self.begin(request).await).await
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Answer {
         self.ask(get(path)).await
     }
 
@@ -345,6 +354,7 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let bearer = Bearer::of(node, "operator").await;
+    let keeper = Bearer::with_backups(node).await;
     make(node, FOREIGN_VM, FOREIGN_VM).await;
     let schedule = format!(r#"{{"vm":"{FOREIGN_VM}","every":"1d","keep":"2d"}}"#);
     assert_eq!(node.call(request("put", "/api/v1/snapshot-schedules", &schedule)).await.status, StatusCode::OK);
@@ -356,8 +366,12 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
         let answer = bearer.ask(request(method, &path, "{}")).await;
         assert!(!answer.text().contains(FOREIGN_VM), "{method} {path}: {}", answer.text());
         let status = answer.status;
+        if matches!(rule, Rule::Forbidden | Rule::Backups) {
+            let is_refused = keeper.ask(request(method, &path, "{}")).await.status == StatusCode::FORBIDDEN;
+            assert_eq!(is_refused, matches!(rule, Rule::Forbidden), "with the right: {method} {path}");
+        }
         match rule {
-            Rule::Forbidden => assert_eq!(status, StatusCode::FORBIDDEN, "{method} {path}"),
+            Rule::Forbidden | Rule::Backups => assert_eq!(status, StatusCode::FORBIDDEN, "{method} {path}"),
             // There is no such peer or task.
             Rule::Readable if path.ends_with("peers/n1") || path.contains("tasks/") => {
                 assert_eq!(status, StatusCode::NOT_FOUND)

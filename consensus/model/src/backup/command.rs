@@ -74,7 +74,7 @@ pub enum BackupCommand {
     BeginHistory(u64, Timestamp),
     /// Records the alerts that a node has sent.
     ChangeAlerts(Vec<AlertChange>),
-    /// Records who has asked for a backup that is complete; changes nothing else. Since feature level 5.
+    /// Records who has asked for a backup that is complete. Since feature level 5.
     Requested(Sha256),
     /// Since feature level 5.
     UndoRestore(UndoRestore),

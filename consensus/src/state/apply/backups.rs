@@ -60,7 +60,9 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
             event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", event_text(&backup))))
         }
         BackupCommand::Requested(id) => {
-            let backup = of_caller(work, *id)?;
+            let mut backup = of_caller(work, *id)?;
+            backup.of.iter_mut().for_each(|of| of.by_scope = work.caller.scope().is_some());
+            rows::backup::put(work.db, &backup)?;
             event(
                 work,
                 &backup,
@@ -72,7 +74,8 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
         BackupCommand::ChangeAlerts(changes) => settings::change_alerts(work, changes),
         BackupCommand::BeginHistory(history, at) => settings::begin_history(work, *history, *at),
         BackupCommand::Keep(id) => {
-            let backup = Backup { scheduled: false, ..of_caller(work, *id)? };
+            let mut backup = Backup { scheduled: false, ..of_caller(work, *id)? };
+            backup.of.iter_mut().for_each(|of| of.by_scope = false);
             rows::backup::put(work.db, &backup)?;
             event(work, &backup, Changes::none().set("backup", format_args!("{}: kept", event_text(&backup))))
         }

@@ -149,7 +149,7 @@ fn attempt(db: &Connection, known: &mut Cached, index: u64, envelope: &Envelope)
     }
     let author = Author { actor, authority: caller.authority().cloned(), command: command.verb() };
     let events = EventWriter::new(db, &mut known.events, index, now, author);
-    let mut work = Work { db, view, index, now, caller, events, level: known.level };
+    let mut work = Work { db, view, index, now, caller: caller.for_command(command), events, level: known.level };
     let before = scope::may_issue(view, &work.caller, command)?;
     let reply = match command {
         Command::InitCluster(init) if !founded => cluster::init(&mut work, init)?,

@@ -83,6 +83,9 @@ pub(super) fn limit_changes(scope: &Scope, limits: Option<&TokenLimits>) -> Chan
     if limits.reaches_scope {
         changes = changes.set("reaches_scope", true);
     }
+    if limits.backups {
+        changes = changes.set("backups", true);
+    }
     if let Some(seconds) = limits.life {
         changes = changes.set("max_life", waifud_model::expiry::Life::Seconds(seconds));
     }

@@ -66,6 +66,9 @@ pub(in super::super) fn set_ca(db: &Connection, ca: &CertificateAuthority) -> Re
 
 pub(in super::super) fn set_feature_level(db: &Connection, level: u32) -> Result<(), Stop> {
     db.prepare_cached("UPDATE cluster SET feature_level = ?1")?.execute([level])?;
+    if level == waifud_model::level::FIFTH {
+        db.execute_batch(include_str!("../schema_5.sql"))?;
+    }
     set_layout(db, level)?;
     Ok(())
 }

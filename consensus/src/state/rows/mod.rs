@@ -151,10 +151,11 @@ impl Word for ImageFormat {
 }
 
 impl Word for Role {
-    const ALL: &'static [Self] = &[Self::Viewer, Self::Operator, Self::Admin];
+    const ALL: &'static [Self] = &Self::ALL;
 
     fn word(self) -> &'static str {
         match self {
+            Self::User => "user",
             Self::Viewer => "viewer",
             Self::Operator => "operator",
             Self::Admin => "admin",

@@ -42,8 +42,11 @@ pub(in crate::state) fn may_schedule(view: View<'_>, schedule: &BackupSchedule) 
 }
 
 pub(in crate::state) fn find(view: View<'_>, id: Sha256) -> Result<Backup, RuleError> {
-    let missing = || bad("backup", format!("there is no backup {}", backup::short_id(id)));
-    Ok(view.backup(id)?.map_or_else(missing, Ok)?)
+    Ok(view.backup(id)?.ok_or_else(|| missing(id))?)
+}
+
+pub(super) fn missing(id: Sha256) -> Reject {
+    Reject::BadSpec { field: "backup".to_owned(), why: format!("there is no backup {}", backup::short_id(id)) }
 }
 
 /// Whether the name may stand for this repository. Returns the target if it exists.

@@ -93,10 +93,25 @@ pub(in crate::state) fn allow(
     {
         return Ok(super::bad("macs", "a token with a scope cannot choose MAC addresses")?);
     }
-    let usage = |spec: &VmSpec, has_replica| Usage::of(spec).and_replica(has_replica);
     // A VM that comes into the scope counts like a new one.
     let before = before.filter(|spec| scope.has(&spec.labels)).map(|spec| usage(spec, had_replica)).unwrap_or_default();
     let after = usage(after, has_replica).and_disks(detached);
+    fits_quota(view, (scope, limits), id, before, after, detached)
+}
+
+pub(super) fn usage(spec: &VmSpec, has_replica: bool) -> Usage {
+    Usage::of(spec).and_replica(has_replica)
+}
+
+/// Whether the quota allows the VM `id` to use `after` in place of `before`. That includes the disks which it has just `detached`.
+pub(super) fn fits_quota(
+    view: View<'_>,
+    (scope, limits): (&Scope, &TokenLimits),
+    id: VmId,
+    before: Usage,
+    after: Usage,
+    detached: ByteSize,
+) -> Result<(), RuleError> {
     // Most commands need nothing more, and the other VMs are many rows.
     if !limits.quota.restricts(before, after) {
         return Ok(());

@@ -28,6 +28,7 @@ pub(super) mod replicas;
 pub(super) mod reports;
 pub(super) mod restores;
 pub(super) mod scope;
+pub(super) mod scoped_backups;
 pub(super) mod sessions;
 mod specification;
 pub(super) mod sso;

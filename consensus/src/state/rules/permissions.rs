@@ -3,8 +3,15 @@
 
 use super::{super::view::View, RuleError};
 use waifud_model::{
-    command::Actor, event::Authority, ids::NodeId, limits::TokenLimits, reject::Reject, scope::Scope, time::Timestamp,
+    command::{Actor, Command},
+    event::Authority,
+    ids::NodeId,
+    limits::TokenLimits,
+    reject::Reject,
+    scope::Scope,
+    time::Timestamp,
     token::Role,
+    vm::Desired,
 };
 
 /// The permissions of a command's actor at this point of the log.
@@ -70,6 +77,24 @@ impl Permissions {
             Self::Person(person, ..) if person.role >= needed => Ok(()),
             _ => Err(Reject::NotAllowed { needed }),
         }
+    }
+
+    /// The permissions with which a command is applied. The role `user` has those of an operator for the commands listed here, and
+    /// is too low for all others.
+    pub(in crate::state) fn for_command(mut self, command: &Command) -> Self {
+        let is_for_users = matches!(
+            command,
+            Command::SetPower { desired: Desired::Running | Desired::Stopped, .. }
+                | Command::RebootVm { from_cd: false, .. }
+                | Command::OpenConsole { .. }
+                | Command::Session(_)
+        );
+        if let Self::Person(Authority { role: role @ Role::User, .. }, ..) = &mut self
+            && is_for_users
+        {
+            *role = Role::Operator;
+        }
+        self
     }
 
     /// For commands that people may issue for any object, and nodes for their own.

@@ -4,9 +4,10 @@
 //! outside the scope appear not to exist, and commands that are not about VMs are refused. After it: if the resulting
 //! VM is outside the scope or exceeds the limits of the token, the command is undone.
 
-use super::{super::view::View, RuleError, limits, permissions::Permissions, vms};
+use super::{super::view::View, RuleError, limits, permissions::Permissions, scoped_backups, vms};
 use waifud_model::{
     command::{Command, Reply},
+    ids::VmId,
     labels::Labels,
     reject::Reject,
     scope::{Scope, Target},
@@ -25,11 +26,11 @@ pub(in crate::state) fn may_issue(
     // Every command needs at least this role. It is checked first, so that the error does not reveal whether a VM
     // outside the scope exists.
     caller.at_least(Role::Operator)?;
+    if let Some(limits) = scoped_backups::right_for(caller, command) {
+        return scoped_backups::may_issue(view, (scope, limits), command).map(|()| None);
+    }
     match command.target() {
-        Target::Vm(id) => {
-            let vm = vms::find(view, id)?;
-            if scope.has(&vm.spec.labels) { Ok(Some(vm)) } else { Err(Reject::NoSuchVm(id).into()) }
-        }
+        Target::Vm(id) => find(view, scope, id).map(Some),
         Target::NewVm(labels) => {
             inside(scope, labels)?;
             Ok(None)
@@ -48,6 +49,9 @@ pub(in crate::state) fn may_result_in(
     reply: &Reply,
 ) -> Result<(), RuleError> {
     let Some(scope) = scope_for(caller, command) else { return Ok(()) };
+    if scoped_backups::right_for(caller, command).is_some() {
+        return Ok(());
+    }
     let vm = match reply {
         Reply::Vm(vm) => vm,
         Reply::Done | Reply::Node(_) | Reply::Template(_) | Reply::CloudDefaults(_) | Reply::NetPeer(_) => {
@@ -70,6 +74,11 @@ fn scope_for<'a>(caller: &'a Permissions, command: &Command) -> Option<&'a Scope
     caller.scope().filter(|_| !matches!(command, Command::Session(_) | Command::Forward(_)))
 }
 
-fn inside(scope: &Scope, labels: &Labels) -> Result<(), Reject> {
+pub(super) fn find(view: View<'_>, scope: &Scope, id: VmId) -> Result<Vm, RuleError> {
+    let vm = vms::find(view, id)?;
+    if scope.has(&vm.spec.labels) { Ok(vm) } else { Err(Reject::NoSuchVm(id).into()) }
+}
+
+pub(super) fn inside(scope: &Scope, labels: &Labels) -> Result<(), Reject> {
     if scope.has(labels) { Ok(()) } else { Err(Reject::OutsideScope { scope: scope.clone() }) }
 }

@@ -64,7 +64,7 @@ fn check_provider(provider: &Provider) -> Result<(), Reject> {
 fn map(sso: &mut Sso, rule: &GroupRule, position: Option<u32>) -> Result<(), Reject> {
     check_word("group", &rule.group)?;
     tokens::check_scope(&rule.scope, rule.role)?;
-    tokens::check_limits(&rule.scope, rule.limits.as_ref())?;
+    tokens::check_limits(&rule.scope, rule.role, rule.limits.as_ref())?;
     let old = sso.place_of(&rule.group);
     sso.rules.retain(|other| other.group != rule.group);
     let others = sso.rules.len();

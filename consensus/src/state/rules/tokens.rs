@@ -46,7 +46,7 @@ fn check_api_values(token: &ApiToken, now: Timestamp) -> Result<(), Reject> {
         return bad("session", "is created only from a link");
     }
     check_scope(&token.scope, token.role)?;
-    check_limits(&token.scope, token.limits.as_ref())?;
+    check_limits(&token.scope, token.role, token.limits.as_ref())?;
     token.expires_at.map_or(Ok(()), |end| check_expiry(end, now))
 }
 
@@ -73,8 +73,14 @@ pub(super) fn check_scope(scope: &Scope, role: Role) -> Result<(), Reject> {
     }
 }
 
-pub(super) fn check_limits(scope: &Scope, limits: Option<&TokenLimits>) -> Result<(), Reject> {
+pub(super) fn check_limits(scope: &Scope, role: Role, limits: Option<&TokenLimits>) -> Result<(), Reject> {
     let Some(limits) = limits else { return Ok(()) };
+    if limits.backups && (role != Role::Operator || scope.is_whole()) {
+        return bad("backups", "this is for an operator with a scope; one without a scope has the right anyway");
+    }
+    if limits.backups && limits.life.is_some() {
+        return bad("backups", "not together with a longest life, because a restore would bring an expired VM back");
+    }
     if scope.is_whole() {
         return bad("scope", "a token with bridges or a quota needs one");
     }

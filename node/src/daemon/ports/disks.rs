@@ -70,6 +70,7 @@ impl NodeDisks {
                 vm: Some(departure.name.clone()),
                 why: Some(format!("the copy of VM {} from before it moved to another node{snapshots}", departure.name)),
                 deleted_at: None,
+                labels: Default::default(),
                 kept_seconds: (!departure.has_snapshots).then(|| self.left(departure.run_time, run_time).as_secs()),
             }));
         }
@@ -138,6 +139,7 @@ impl Disks for NodeDisks {
                 vm: owner.name().and_then(|name| name.parse().ok()),
                 why,
                 deleted_at: None,
+                labels: Default::default(),
                 kept_seconds: disk.removed_at.map(|at| self.left(at, run_time).as_secs()),
             });
         }
@@ -181,6 +183,7 @@ impl Disks for NodeDisks {
                 vm: record.and_then(|record| Some(record.vm.as_ref()?.last_name().clone())),
                 why: Some("its VM was deleted".to_owned()),
                 deleted_at: record.map(|record| record.deleted_at.into()),
+                labels: record.and_then(|record| Some(record.vm.as_ref()?.spec.labels.clone())).unwrap_or_default(),
                 kept_seconds: record.map(|record| self.left(record.run_time, run_time).as_secs()),
             });
         }

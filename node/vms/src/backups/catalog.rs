@@ -146,6 +146,8 @@ pub(super) fn record(stored: &Stored, target: &TargetName, foreign: bool) -> Opt
             name: name.parse().ok()?,
             live: has("live"),
             frozen: has("frozen"),
+            labels: None,
+            by_scope: false,
         }),
     };
     let disk = |tag: &str| {
@@ -179,7 +181,15 @@ mod tests {
     fn only_backups_of_this_cluster_can_expire() {
         let vm = samples::vm(1);
         let ours = ClusterId::from_random([1; 16]);
-        let of = Some(BackedUp { vm: vm.id, guest: samples::vm(2).id, name: vm.name, live: true, frozen: false });
+        let of = Some(BackedUp {
+            vm: vm.id,
+            guest: samples::vm(2).id,
+            name: vm.name,
+            live: true,
+            frozen: false,
+            labels: None,
+            by_scope: false,
+        });
         let node = "n1".parse().unwrap();
         let disks = vec![(disk_file(None), 512)];
         let label = Label { cluster: ours, history: 3, node: &node, order: 7, scheduled: true, of: of.clone(), disks };

@@ -20,6 +20,8 @@ use waifud_model::{
     command::Actor,
     digest::Sha256,
     ids::{Generation, VmId},
+    labels::Labels,
+    level,
     storage::DiskHistory,
     time::Timestamp,
     vm::Vm,
@@ -54,11 +56,14 @@ impl Backups {
     }
 
     async fn store(&self, task: &Task, vm: Option<&Vm>, target: &Target, scheduled: bool) -> Result<(Backup, bool)> {
-        let stored = match vm {
+        let (stored, labels) = match vm {
             Some(vm) => self.store_vm(task, vm.id, target, scheduled).await?,
-            None => self.store_state(task, target, scheduled).await?,
+            None => (self.store_state(task, target, scheduled).await?, Labels::default()),
         };
-        let backup = catalog::record(&stored, &target.name, false).ok_or(Error::Manifest(None))?;
+        let mut backup = catalog::record(&stored, &target.name, false).ok_or(Error::Manifest(None))?;
+        if let Some(of) = &mut backup.of {
+            of.labels = (self.node.consensus.applied().borrow().level >= level::FIFTH).then_some(labels);
+        }
         tracing::info!(name = stored.host, target = %target.name, id = stored.id, added = stored.added, "made a backup");
         task.log(format!("made backup {}", backup::short_id(backup.id)));
         self.unrecorded.lock().push(backup.clone());
@@ -66,13 +71,15 @@ impl Backups {
         Ok((backup, is_recorded))
     }
 
-    async fn store_vm(&self, task: &Task, vm: VmId, target: &Target, scheduled: bool) -> Result<Stored> {
+    /// Also returns the labels in its manifest.
+    async fn store_vm(&self, task: &Task, vm: VmId, target: &Target, scheduled: bool) -> Result<(Stored, Labels)> {
         let known = self.targets.of(&target.name);
         let _turn = task.cancellable(known.turn.lock()).await?;
         let repository = task.cancellable(self.when_free(target)).await??;
         let (moment, _lease) = self.node.jobs.lend(vm, &target.name, task).await?;
         let name = moment.vm.name.clone();
         let guest = moment.vm.guest_id();
+        let labels = moment.vm.spec.labels.clone();
         let snapshot = moment.snapshot.id;
         let parent = moment.parent;
         let stored = self.store_moment(task, moment, target, repository, scheduled).await?;
@@ -89,7 +96,7 @@ impl Backups {
         if let Err(error) = self.node.jobs.set_checkpoint(vm, snapshot, &target.name, id).await {
             tracing::info!(%vm, error = chain(&error), "could not keep the snapshot of a backup for the next one");
         }
-        Ok(stored)
+        Ok((stored, labels))
     }
 
     async fn store_moment(
@@ -117,6 +124,8 @@ impl Backups {
             name: vm.name.clone(),
             live: snapshot.live,
             frozen: snapshot.frozen,
+            labels: None,
+            by_scope: false,
         };
         let sizes = disks.iter().map(|(name, disk)| (name.clone(), disk.content.size())).collect();
         let mut new = self.describe_new(Some(of), sizes, snapshot.at, scheduled).await?;

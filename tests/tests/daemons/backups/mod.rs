@@ -6,6 +6,7 @@ mod exports;
 mod failures;
 mod mixed;
 pub(crate) mod older_state;
+mod person;
 mod quorum;
 mod retention;
 mod schedules;

@@ -47,6 +47,8 @@ pub fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
     wire::Backup {
         id,
         target,
+        by_scope: of.as_ref().is_some_and(|of| of.by_scope),
+        outside_scope: false,
         former: of.is_some() && vm.is_none_or(|vm| vm.phase == Phase::Deleting),
         renamed: of.as_ref().zip(vm).is_some_and(|(of, vm)| of.name != *vm.last_name()),
         vm_id: of.as_ref().map(|of| vm.map_or(of.vm, |vm| vm.id)),
@@ -78,6 +80,12 @@ pub fn boot_test(BootTest { backup, at, outcome, screen_on, .. }: &BootTest) -> 
     }
 }
 
+/// The same for the holder of a scope.
+pub(super) fn shown_to(scope: &Scope, backup: Backup, vm: Option<&Vm>) -> wire::Backup {
+    let outside_scope = backup.labels().is_some_and(|labels| !scope.has(labels));
+    wire::Backup { outside_scope, ..shown(backup, vm) }
+}
+
 /// The name that a user gave last to a VM that is gone, if it was renamed.
 pub fn renamed_to(view: &View<'_>, vm: VmId) -> Result<Option<VmName>, ReadError> {
     let query = EventQuery { subject: Some(BySubject::Keys(vec![SubjectKey::Vm(vm)])), ..EventQuery::last(EVENTS_MAX) };
@@ -103,10 +111,10 @@ pub fn list(view: &View<'_>, scope: &Scope, name: Option<&VmName>) -> Result<Vec
     let mut found = Vec::new();
     for backup in view.backups()? {
         let vm = backup.guest().and_then(|guest| guests.get(&guest));
-        if !scope.is_whole() && !vm.is_some_and(|vm| scope.has(&vm.spec.labels)) {
+        if !scope.lists(&backup, vm) {
             continue;
         }
-        let mut shown = shown(backup, vm);
+        let mut shown = shown_to(scope, backup, vm);
         if let (None, Some(id)) = (vm, shown.vm_id) {
             if let Entry::Vacant(unread) = renamed.entry(id) {
                 unread.insert(renamed_to(view, id)?);

@@ -123,6 +123,7 @@ fn read_all(
         let own = backups.remove(&Some(guest)).unwrap_or_default();
         if vm.phase == Phase::Live && scope.has(&vm.spec.labels) {
             let status = BackupStatus {
+                newest: backup::newest(&own).map(|newest| super::backup::shown_to(scope, newest.clone(), Some(&vm))),
                 lost: lost(&vm, view.node(vm.node)?.as_ref(), backup::newest(&own)),
                 ..context.status(Some(&vm), &own)
             };

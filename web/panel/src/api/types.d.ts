@@ -4,12 +4,12 @@ declare namespace Api {
   type AccessNetwork = { "network": string; "ports": string[] };
   type Actor = ({ "kind": "local"; "node": string; "uid": number } | { "id": string; "kind": "token" } | { "kind": "node"; "node": string });
   type Advice = { "code": string; "message": string; "remedy"?: string; "silent_node"?: string };
-  type ApiToken = { "bridges"?: string[]; "created_at": Time; "creators"?: string[]; "description": string; "devices"?: string[]; "expires_at"?: Time; "forwards"?: string[]; "id": string; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "person"?: string; "reaches_scope"?: boolean; "role": Role; "scope"?: Record<string, string>; "session"?: boolean; "subject"?: string; "vlans"?: Record<string, string> };
-  type ApiTokenCreate = { "bridges"?: string[]; "description"?: string; "devices"?: string[]; "forwards"?: string[]; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "role": Role; "scope"?: Record<string, string>; "valid_seconds"?: number; "vlans"?: Record<string, string> };
+  type ApiToken = { "backups"?: boolean; "bridges"?: string[]; "created_at": Time; "creators"?: string[]; "description": string; "devices"?: string[]; "expires_at"?: Time; "forwards"?: string[]; "id": string; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "person"?: string; "reaches_scope"?: boolean; "role": Role; "scope"?: Record<string, string>; "session"?: boolean; "subject"?: string; "vlans"?: Record<string, string> };
+  type ApiTokenCreate = { "backups"?: boolean; "bridges"?: string[]; "description"?: string; "devices"?: string[]; "forwards"?: string[]; "max_cpus"?: number; "max_disk"?: number; "max_life"?: string; "max_memory"?: number; "max_vms"?: number; "outside"?: string; "role": Role; "scope"?: Record<string, string>; "valid_seconds"?: number; "vlans"?: Record<string, string> };
   type ApiTokenCreated = { "info": ApiToken; "token": string };
   type Arch = ("x86_64" | "aarch64");
   type AuditEntry = { "actor": Actor; "at": Time; "command": string; "effects": Effect[]; "index": number; "person"?: string; "role": Role; "token"?: string };
-  type Backup = { "added": number; "boot_test"?: BootTest; "booted_at"?: Time; "copy_of"?: string; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "renamed"?: boolean; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
+  type Backup = { "added": number; "boot_test"?: BootTest; "booted_at"?: Time; "by_scope"?: boolean; "copy_of"?: string; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "outside_scope"?: boolean; "renamed"?: boolean; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
   type BackupEntry = { "kind": string; "name": string; "size": number };
   type BackupSchedule = { "at"?: string; "boot_test"?: string; "cluster"?: boolean; "copy_to"?: string; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "target"?: string; "verify_at"?: string; "vm"?: string };
   type BackupStatus = { "boot_test"?: BootTest; "booted_at"?: Time; "every"?: string; "failure"?: string; "left_out"?: string[]; "lost"?: string; "newest"?: Backup; "next_at"?: Time; "node"?: string; "passed_over"?: string; "state": string; "unreachable"?: string; "verified_at"?: Time; "vm"?: string };
@@ -62,7 +62,7 @@ declare namespace Api {
   type GuestAgent = { "answers": boolean; "blocks"?: string[]; "version"?: string };
   type Hardware = { "any_mac"?: boolean; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cluster_card"?: boolean; "cpu_features"?: string; "cpu_model"?: string; "default_user"?: string; "devices"?: string; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: TemplateRef; "firmware"?: Firmware; "generation_id"?: boolean; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "multiqueue"?: boolean; "nested"?: boolean; "net_rate"?: string; "os"?: string; "pool"?: string; "secure_boot"?: boolean; "time_zone"?: string; "tpm"?: boolean; "video_memory"?: string; "virtio_mem"?: boolean; "vlans"?: string };
   type History = { "more"?: string; "objects": ObjectHistory[] };
-  type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "node": string; "path"?: string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
+  type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "labels"?: Record<string, string>; "node": string; "path"?: string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
   type HostDisks = { "disks": HostDisk[]; "silent": string[] };
   type HostPower = { "boot": string; "going_down": boolean; "may_power_off": boolean; "may_reboot": boolean; "needs_reboot"?: string };
   type HttpsCas = { "current": string; "next"?: string };
@@ -134,10 +134,10 @@ declare namespace Api {
   type Resources = { "cpus": number; "disk": number; "memory": number };
   type RestartPolicy = ("on_failure" | "always" | "never");
   type Restored = { "notes": string[]; "replaced"?: string; "vm": Vm };
-  type Role = ("viewer" | "operator" | "admin");
+  type Role = ("user" | "viewer" | "operator" | "admin");
   type Schedule = { "at"?: string; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "vm"?: string };
   type ScrapeTargets = { "labels": Record<string, string>; "targets": string[] };
-  type Session = { "cookie": boolean; "ends_at_sign_out"?: boolean; "expires_at"?: Time; "max_life"?: string; "name": string; "outside"?: string; "person"?: string; "reaches_scope"?: boolean; "role": Role; "scope": Record<string, string>; "token_id"?: string };
+  type Session = { "backup_targets"?: string[]; "backups"?: boolean; "cookie": boolean; "ends_at_sign_out"?: boolean; "expires_at"?: Time; "max_life"?: string; "name": string; "outside"?: string; "person"?: string; "reaches_scope"?: boolean; "role": Role; "scope": Record<string, string>; "token_id"?: string };
   type SettingsUpdate = { "overcommit_disk"?: number; "running_only"?: boolean; "time_zone"?: string };
   type Shutdown = { "left_out": NodeEvidence[]; "nodes": string[] };
   type Sighting = ("lease" | "arp" | "agent" | "metadata");

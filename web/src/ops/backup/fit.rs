@@ -18,10 +18,12 @@ use waifud_model::{
     hardware::CardMacs,
     ids::{TaskId, VmId},
     level,
-    name::{NodeName, PoolName},
+    limits::TokenLimits,
+    name::{DeviceName, NodeName, PoolName},
     node::Arch,
     placement::{Decision, Request},
     replica::Replica,
+    scope::Scope,
     size::ByteSize,
     storage::ZFS_BLOCK,
     vm::{Vm, VmSpec},
@@ -71,6 +73,47 @@ pub(super) fn disconnect(spec: &mut VmSpec) {
     for (give_up, _) in [BRIDGES, DEVICES] {
         give_up(spec);
     }
+}
+
+/// Takes away what a token with a scope cannot give to a VM, unless the `replaced` one has it. Returns notes on that.
+pub(super) fn to_token(
+    spec: &mut VmSpec,
+    replaced: Option<&VmSpec>,
+    scope: &Scope,
+    limits: &TokenLimits,
+) -> Vec<String> {
+    let had = replaced.map(|old| old.hardware.clone()).unwrap_or_default();
+    let mut lost = Vec::new();
+    let is_confined = replaced.is_none() && !limits.outside.is_all() && !spec.hardware.bridges.is_empty();
+    if is_confined || limits.forbidden_card(&had, &spec.hardware).is_some() {
+        BRIDGES.0(spec);
+        lost.push("its cards in the LAN".to_owned());
+    }
+    if spec.hardware.macs.chosen().any(|mac| had.macs.chosen().all(|old| old != mac)) {
+        spec.hardware.macs = CardMacs::default();
+        lost.push("its chosen MAC addresses".to_owned());
+    }
+    let is_allowed = |name: &DeviceName| had.devices.contains(name) || limits.devices.contains(name);
+    let (kept, refused): (Vec<_>, Vec<_>) = spec.hardware.devices.iter().cloned().partition(is_allowed);
+    spec.hardware.devices = kept.into_iter().collect();
+    lost.extend(refused.iter().map(|name| format!("the device {name}")));
+    let mut notes = Vec::new();
+    match replaced {
+        Some(old) => spec.also_reaches.clone_from(&old.also_reaches),
+        None => {
+            if !spec.further_addresses.is_empty() || spec.hardware.any_mac {
+                (spec.further_addresses, spec.hardware.any_mac) = Default::default();
+                lost.push("its further addresses".to_owned());
+            }
+            // It may name VMs that the caller cannot see.
+            spec.start_after = Default::default();
+            if limits.confine_copy(scope, spec) {
+                notes.push(format!("like every new VM of this token, it has --outside {}", spec.outside));
+            }
+        }
+    }
+    notes.extend((!lost.is_empty()).then(|| format!("it lacks what the token cannot give: {}", lost.join(", "))));
+    notes
 }
 
 /// The possible replicas of a restored VM whose predecessor has one, the best first. Placement chooses only living nodes. The

@@ -10,18 +10,21 @@ pub(crate) mod settings;
 pub(crate) mod undo;
 
 use super::vm_change::about;
-use crate::{app::App, caller::Caller, problem::Failure, request::lookup::look_up, view};
+use crate::{app::App, auth::roles::may_use_backups, caller::Caller, problem::Failure, request::lookup::look_up, view};
 use waifud_api::backup as wire;
 use waifud_control::{
+    error::ControlError,
     ports::BackupsError,
     propose::{self, Author, Done},
 };
 use waifud_model::{
     backup::{Backup, BackupCommand, Target, short_id},
-    command::Command,
+    command::{Actor, Command},
     digest::Sha256,
+    labels::Labels,
     name::TargetName,
     reject::Reject,
+    scope::Scope,
     token::Role,
     vm::Vm,
 };
@@ -48,17 +51,48 @@ pub(crate) async fn target(app: &App, name: Option<TargetName>) -> Result<Target
 }
 
 pub(crate) async fn find(app: &App, id: Sha256) -> Result<Backup, Failure> {
-    let missing = move || BackupsError::Missing(format!("no backup {}", short_id(id)));
-    Ok(look_up(app, move |view| Ok(view.backup(id)?.ok_or_else(missing))).await??)
+    Ok(look_up(app, move |view| Ok(view.backup(id)?.ok_or_else(|| missing(id)))).await??)
 }
 
-/// Finds a backup that an operator wants to use. Those of the cluster's state are for administrators.
+fn missing(id: Sha256) -> BackupsError {
+    BackupsError::Missing(format!("no backup {}", short_id(id)))
+}
+
+/// Finds a backup that an operator wants to use. Every route that reads or changes one backup gets it here.
+///
+/// Those of the cluster's state are for administrators. A scope must have the labels in the backup, and those of its present VM.
 pub(crate) async fn find_for(app: &App, caller: &Caller, id: Sha256) -> Result<Backup, Failure> {
+    may_use_backups(app, caller).await?;
     let backup = find(app, id).await?;
+    if !caller.scope.is_whole() {
+        is_covered(app, &caller.scope, id, None).await?;
+        if backup.labels().is_none() {
+            let (was, _) = app.backups.describe(&backup).await?;
+            is_covered(app, &caller.scope, id, Some(was.spec.labels)).await?;
+        }
+    }
     if backup.of.is_none() && caller.role < Role::Admin {
         return Err(Failure::NotAllowed { needed: Role::Admin, role: caller.role });
     }
     Ok(backup)
+}
+
+async fn is_covered(app: &App, scope: &Scope, id: Sha256, manifest: Option<Labels>) -> Result<(), Failure> {
+    let scope = scope.clone();
+    match app.consensus.read(move |view| view.try_backup(&scope, id, manifest.as_ref())).await? {
+        Ok(()) => Ok(()),
+        Err(reject @ Reject::BeyondToken(_)) => Err(ControlError::rejected(reject).into()),
+        Err(_) => Err(missing(id).into()),
+    }
+}
+
+/// Whether the caller's scope and limits allow a command.
+async fn within_scope(app: &App, actor: &Actor, scope: &Scope, command: BackupCommand) -> Result<(), Failure> {
+    if scope.is_whole() {
+        return Ok(());
+    }
+    let (actor, command) = (actor.clone(), Command::Backup(command));
+    Ok(propose::dry_run(&app.consensus, scope, move |view| view.try_scope(&actor, &command)).await?)
 }
 
 pub(crate) async fn shown(app: &App, id: Sha256) -> Result<wire::Backup, Failure> {
@@ -77,9 +111,17 @@ pub(crate) async fn create(
     vm: Option<&Vm>,
     name: Option<TargetName>,
 ) -> Result<(Done<wire::Backup>, Option<String>), Failure> {
+    let mut _turn = None;
+    if let Some(vm) = vm.filter(|_| !caller.scope.is_whole()).cloned() {
+        _turn = Some(app.scoped_backup.lock().await);
+        // The limit counts only what the cluster has recorded.
+        app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
+        propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_manual_backup(&vm)).await?;
+    }
     let (backup, is_recorded) = app.backups.create(vm, &target(app, name).await?, caller.actor.clone()).await?;
     let warning = audit(app, caller, &backup, is_recorded).await;
-    Ok((Done::unchanged(&app.consensus, view::backup::shown(backup, vm)), warning))
+    let shown = wire::Backup { by_scope: is_recorded && !caller.scope.is_whole(), ..view::backup::shown(backup, vm) };
+    Ok((Done::unchanged(&app.consensus, shown), warning))
 }
 
 /// Records who has asked for a new backup: its record is a command of the node, which the audit log leaves out. Returns a warning.

@@ -5,8 +5,9 @@
 use super::fit::{self, Wishes};
 use crate::{
     app::App,
+    caller::Caller,
     ops::{
-        vm_change::{about, owner_name, shown},
+        vm_change::{about, limits, owner_name, shown},
         vm_copy, vm_with_disks,
     },
     problem::Failure,
@@ -92,20 +93,23 @@ fn free_name(view: &View<'_>, name: &VmName) -> Result<VmName, ReadError> {
     Ok(name.clone())
 }
 
+/// The VM stays within the scope and the limits of `caller`.
 pub(crate) async fn plan(
     app: &App,
+    caller: &Caller,
     backup: Backup,
     query: &RestoreQuery,
     planned: &mut Planned,
 ) -> Result<Plan, Failure> {
     let (backup, note) = super::copy::reachable(app, backup).await?;
-    let mut plan = plan_for(app, backup, query, planned, false).await?;
+    let mut plan = plan_for(app, Some(caller), backup, query, planned, false).await?;
     plan.notes.extend(note);
     Ok(plan)
 }
 
 async fn plan_for(
     app: &App,
+    caller: Option<&Caller>,
     backup: Backup,
     query: &RestoreQuery,
     planned: &mut Planned,
@@ -206,6 +210,10 @@ async fn plan_for(
         spec.spread.clear();
         fit::disconnect(&mut spec);
     }
+    if let Some(caller) = caller.filter(|caller| !caller.scope.is_whole()) {
+        let replaced = holder.as_ref().map(|(old, _)| &old.spec);
+        notes.extend(fit::to_token(&mut spec, replaced, &caller.scope, &limits(app, &caller.actor).await?));
+    }
     let failover = holder.as_ref().map_or(spec.failover, |(old, _)| old.spec.failover);
     let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
     notes.extend(decision.notes.iter().cloned());
@@ -223,11 +231,11 @@ async fn plan_for(
     };
     let replaces = holder.as_ref().map(|(old, name)| Replaced { vm: old.id, name: name.clone(), replica: None });
     let mut command = RestoreVm { backup: backup.id, create, replaces };
-    let mut vm = try_out(app, &command).await?;
+    let mut vm = try_out(app, caller, &command).await?;
     if let Some((old, _)) = &holder {
         for replica in fit::replicas(app, old, &vm, planned).await? {
             command.replaces.iter_mut().for_each(|replaced| replaced.replica = Some(replica.clone()));
-            vm = try_out(app, &command).await?;
+            vm = try_out(app, caller, &command).await?;
             if vm.moves.replica.is_some() {
                 planned.allocate(replica.node, &vm.spec, wishes.starts, 1);
                 break;
@@ -319,7 +327,10 @@ async fn plan_for(
     Ok(Plan { backup, command, vm, node: decision.name, notes })
 }
 
-async fn try_out(app: &App, command: &RestoreVm) -> Result<Vm, Failure> {
+async fn try_out(app: &App, caller: Option<&Caller>, command: &RestoreVm) -> Result<Vm, Failure> {
+    if let Some(Caller { actor, scope, .. }) = caller {
+        super::within_scope(app, actor, scope, BackupCommand::Restore(Box::new(command.clone()))).await?;
+    }
     let tried = command.clone();
     app.consensus.check_level(settings::level_of(&command.create.spec)).map_err(ControlError::Propose)?;
     Ok(propose::dry_run(&app.consensus, &Scope::default(), move |view| view.try_restore_backup(&tried)).await?)
@@ -382,5 +393,5 @@ pub(crate) async fn run(
 pub(crate) async fn plan_trial(app: &App, backup: Backup, node: Option<NodeName>) -> Result<Plan, Failure> {
     let to = VmName::new(format!("test-{}", hex::encode(draw::<8>(app.random.as_ref())))).ok();
     let query = RestoreQuery { to, node, ..RestoreQuery::default() };
-    plan_for(app, backup, &query, &mut Planned::default(), true).await
+    plan_for(app, None, backup, &query, &mut Planned::default(), true).await
 }

@@ -1,6 +1,6 @@
 //! Undoes a restore over a VM. No disk changes, so any node takes the request.
 
-use super::restore;
+use super::{restore, within_scope};
 use crate::{
     app::App,
     ops::vm_change::{find, shown},
@@ -21,6 +21,7 @@ use waifud_model::{
     command::Command,
     level,
     observed::VmState,
+    scope::Scope,
     vm::{Phase, Vm},
 };
 
@@ -36,8 +37,9 @@ pub(crate) async fn run(
     app.consensus.check_level(level::FIFTH).map_err(ControlError::Propose)?;
     app.consensus.linearize(waifud_control::LINEARIZE_WITHIN).await.map_err(ControlError::Linearize)?;
     let (restored, node) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
-    let replaced = replaced_by(app, &restored).await?;
+    let replaced = replaced_by(app, &author.scope, &restored).await?;
     let undo = UndoRestore { restored: restored.id, replaced: replaced.id, stopped };
+    within_scope(app, &author.actor, &author.scope, BackupCommand::UndoRestore(undo)).await?;
     let back = propose::dry_run(&app.consensus, &author.scope, move |view| view.try_undo_restore(undo)).await?;
     let (name, old) = (&restored.name, &replaced.name);
     let status = vm_status(&replaced, &app.observed());
@@ -72,10 +74,10 @@ pub(crate) async fn run(
     Ok(shown(app, &author.scope, done).await?.map(|vm| Restored { vm, replaced: Some(replaced.name), notes }))
 }
 
-async fn replaced_by(app: &App, restored: &Vm) -> Result<Vm, Failure> {
+async fn replaced_by(app: &App, scope: &Scope, restored: &Vm) -> Result<Vm, Failure> {
     let all = app.consensus.read(|view| view.vms_brief()).await?;
     let is_it = |vm: &Vm| vm.phase == Phase::Live && vm.replacement().is_some_and(|lost| lost.by == restored.id);
-    all.into_iter().map(|brief| brief.vm).find(is_it).ok_or_else(|| {
+    all.into_iter().map(|brief| brief.vm).find(is_it).filter(|vm| scope.has(&vm.spec.labels)).ok_or_else(|| {
         let remedy = "name the restored VM. The replaced one must be passive; if it was deleted: waifuctl undelete";
         conflict(format!("there is no VM that {} has replaced", restored.name), remedy.to_owned())
     })
