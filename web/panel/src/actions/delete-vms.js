@@ -1,7 +1,7 @@
 // The dialog that deletes one VM or several, after a dry run for each.
 import { send } from "../api/client.js";
 import { deletionText } from "../logic/consequences.js";
-import { hasScope } from "../logic/rights.js";
+import { missingRight } from "../logic/rights.js";
 import { putVm, store } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { disksText, forEach, nameOrCount } from "./vms.js";
@@ -18,7 +18,7 @@ export async function askToDelete(vms, afterwards) {
   const remove = async (vm, now) => putVm(await send("DELETE", `/vms/${vm.id}${now ? "?now=true" : ""}`));
   ask({
     title: `Delete ${what}?`,
-    text: deletionText(checks, hasScope(store.session)),
+    text: deletionText(checks, Boolean(missingRight(store.session, "backups"))),
     lines: vms.map((vm, index) => {
       const note = vm.protected ? " (protected, so it stays)" : checks[index].warning ? " (cannot be undone)" : "";
       return [vm.name + note, disksText(vm)];

@@ -25,7 +25,7 @@ export async function changeVm(vm, patch) {
 
 /** Without a quorum, a node still takes power commands for its own VMs. @param {readonly Vm[]} vms */
 export function whyNoPower(vms) {
-  return vms.some((vm) => vm.node === store.cluster?.answered_by) ? whyNotAllowed("vm") : whyNoChange("vm");
+  return vms.some((vm) => vm.node === store.cluster?.answered_by) ? whyNotAllowed("power") : whyNoChange("power");
 }
 
 /** Why something that only the VM's owner can do is not possible now. @param {Vm} vm */

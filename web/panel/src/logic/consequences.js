@@ -3,15 +3,15 @@ import { age, count, sentence } from "./format.js";
 
 /** The result of a deletion's dry run. @typedef {{name: string, warning?: string, hasFailed?: boolean}} DeletionCheck */
 
-/** @param {readonly DeletionCheck[]} checks one for each VM @param {boolean} isScoped */
-export function deletionText(checks, isScoped) {
+/** @param {readonly DeletionCheck[]} checks one for each VM @param {boolean} lacksRight */
+export function deletionText(checks, lacksRight) {
   const warned = checks.filter(({ warning }) => warning);
   const failed = checks.filter(({ hasFailed }) => hasFailed);
   /** @param {readonly DeletionCheck[]} some */
   const named = (some) => (some.length > 3 ? count(some.length, "VM") : some.map(({ name }) => name).join(", "));
   const whose = warned.length ? "The disks of the other VMs" : "They";
-  const undo = isScoped
-    ? "Your token has a scope, so it cannot restore a deleted VM."
+  const undo = lacksRight
+    ? "With your rights, you cannot restore a deleted VM."
     : `${whose} are kept for a limited time, during which the list of VMs offers to restore them.`;
   return [
     warned.length && `Deleting ${named(warned)} cannot be undone. ${sentence(warned[0].warning ?? "")}`,

@@ -21,8 +21,9 @@ export const rightsFields = (holder, rights = {}) => [
     name: "role",
     kind: "select",
     label: "Role",
-    value: rights.role,
+    value: rights.role ?? "viewer",
     options: [
+      { value: "user", label: "User: only start, stop and consoles" },
       { value: "viewer", label: "Viewer: read only" },
       { value: "operator", label: "Operator: also change VMs and templates" },
       { value: "admin", label: "Admin: also nodes and tokens" },
@@ -34,6 +35,13 @@ export const rightsFields = (holder, rights = {}) => [
     label: "Scope",
     value: labelsText(rights.scope ?? {}),
     hint: `Optional. ${LABELS_HINT} The ${holder} sees only VMs with all these labels.`,
+  },
+  {
+    name: "backups",
+    kind: "check",
+    label: "May use the backups of the scope",
+    value: rights.backups ? "yes" : "",
+    hint: "For an operator with a scope: back up, browse, restore and undelete its VMs.",
   },
   {
     name: "max_vms",
@@ -96,6 +104,7 @@ export function rightsRequest(values) {
   return {
     role,
     scope: lines(scope).length ? parseLabels(scope) : undefined,
+    backups: values.backups ? true : undefined,
     max_vms: number(max_vms),
     max_cpus: number(max_cpus),
     max_memory: max_memory || undefined,
@@ -127,5 +136,5 @@ export function scopeText(rights) {
   const reach = limit ? [limit] : [];
   const lists = Object.entries({ "at most": limits, "VMs reach": reach, bridges: cardsOf(rights), devices, forwards });
   const given = lists.filter(([, list]) => list.length).map(([what, list]) => `${what} ${list.join(", ")}`);
-  return [labelsText(scope, ", ") || "All VMs", ...given].join("; ");
+  return [labelsText(scope, ", ") || "All VMs", ...(rights.backups ? ["with backups"] : []), ...given].join("; ");
 }

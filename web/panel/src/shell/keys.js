@@ -1,4 +1,5 @@
 // The keyboard shortcuts.
+import { isUser } from "../logic/rights.js";
 import { go } from "../store/route.js";
 import { store } from "../store/store.js";
 import { openDialog, perform } from "../ui/dialog.js";
@@ -16,7 +17,7 @@ export function listenForKeys() {
     const isTyping =
       target instanceof Element && target.closest("input:not([type=checkbox]), textarea, select, [contenteditable]");
     const isWanted = event.ctrlKey || event.metaKey ? event.key === "k" : !isTyping && "/?".includes(event.key);
-    if (!isWanted || openDialog() || !store.session) return;
+    if (!isWanted || openDialog() || !store.session || isUser(store.session)) return;
     event.preventDefault();
     if (event.key === "?") perform({ label: "Help", run: async () => (await import("./menus.js")).showHelp() });
     else focusSearch();

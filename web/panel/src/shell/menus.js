@@ -1,6 +1,7 @@
 // The menus of the shell: the account with its settings, the help, and the pages that do not fit into a phone's bar.
 import { send } from "../api/client.js";
 import { tokenText } from "../logic/history.js";
+import { isUser } from "../logic/rights.js";
 import { dayAndTime } from "../logic/sso.js";
 import { applyTheme, recall, remember } from "../store/preferences.js";
 import { go } from "../store/route.js";
@@ -67,7 +68,7 @@ function accountActions() {
     { label: "Sign in on your phone or another node…", reason: noQuorum, run: showSignInLink },
     { label: "Approve a login of waifuctl", run: () => go("/approve") },
     { label: "Theme…", run: chooseTheme },
-    { label: "Keys and search…", run: showHelp },
+    ...(isUser(store.session) ? [] : [{ label: "Keys and search…", run: showHelp }]),
     { label: "Sign out", reason: byProxy, run: signOut },
   ];
 }

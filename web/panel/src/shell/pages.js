@@ -1,4 +1,6 @@
 // Which page belongs to an address. Each page is a module that is loaded on demand.
+import { isUser } from "../logic/rights.js";
+import { store } from "../store/store.js";
 
 /** @typedef {{title: string, load(): Promise<{default: View}>}} Page */
 
@@ -26,6 +28,9 @@ const PAGES = {
   "settings/": { title: "Settings", load: () => import("../pages/settings.js") },
 };
 
+/** The role `user` gets this in place of all pages about the cluster. @type {Page} */
+const USER_PAGE = { title: "VMs", load: () => import("../pages/vm/user.js") };
+
 /** The entries of the top bar. Those with an icon are also in the bar at the bottom of a phone. */
 export const PLACES = [
   { title: "Overview", href: "/", icon: "home" },
@@ -41,6 +46,7 @@ export const PLACES = [
 
 /** @param {readonly string[]} parts of the path @returns {Page | undefined} */
 export function pageOf([first = "", ...rest]) {
+  if (isUser(store.session) && !["sign-in", "approve"].includes(first)) return USER_PAGE;
   const key = rest.length ? `${first}/` : first;
   return Object.hasOwn(PAGES, key) ? PAGES[key] : undefined;
 }

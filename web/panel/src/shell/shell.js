@@ -3,7 +3,7 @@ import Alpine from "@alpinejs/csp";
 import { problemOf } from "../api/client.js";
 import { onNode, query } from "../logic/addresses.js";
 import { count, duration } from "../logic/format.js";
-import { missingRight } from "../logic/rights.js";
+import { isUser, missingRight } from "../logic/rights.js";
 import { votes } from "../logic/states.js";
 import { isUnfinished, queue } from "../store/queue.js";
 import { go, route } from "../store/route.js";
@@ -28,6 +28,8 @@ const state = Alpine.reactive({
 });
 
 const isSignIn = () => route.parts[0] === "sign-in";
+
+const seesCluster = () => Boolean(store.session) && !isUser(store.session);
 
 const isReady = () => isSignIn() || (Boolean(store.session) && store.isLoaded);
 
@@ -89,7 +91,7 @@ function otherNodes() {
 function limitation() {
   if (store.session?.role === "viewer")
     return "You have the role viewer: you can see the cluster, but not change it or open consoles.";
-  return store.session ? missingRight(store.session, "operator") : "";
+  return store.session && !isUser(store.session) ? missingRight(store.session, "operator") : "";
 }
 
 const loadMenus = () => import("./menus.js");
@@ -105,7 +107,7 @@ export const shell = view(html, (life) => {
     (error) => Object.assign(state, { problem: problemOf(error) }),
   );
   life.watch(
-    () => state.isStarted && `${Boolean(store.session)} ${route.parts}`,
+    () => state.isStarted && `${store.session?.role} ${route.parts}`,
     (wanted) => wanted && showPage(),
   );
   life.watch(
@@ -142,7 +144,8 @@ export const shell = view(html, (life) => {
     isReady,
     // A page must never see the address of the next one, which is still being loaded.
     currentPage: () => isReady() && state.loadedFor === pageOf(route.parts) && state.page,
-    hasStrip: () => Boolean(store.session) && route.parts[0] !== "tasks",
+    seesCluster,
+    hasStrip: () => seesCluster() && route.parts[0] !== "tasks",
     reload: () => location.reload(),
     /** @param {string} href */
     current: (href) =>

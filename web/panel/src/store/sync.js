@@ -2,6 +2,7 @@
 // tasks and the quorum have no events, so they are read at intervals. A failed read keeps the last data.
 import { hooks, problemOf, read, readWithHeaders } from "../api/client.js";
 import { completeNode, completeVm } from "../logic/defaults.js";
+import { isUser } from "../logic/rights.js";
 import { hasFailed, isBehind } from "../logic/states.js";
 import { coalesce } from "./coalesce.js";
 import { followEvents } from "./events.js";
@@ -87,7 +88,7 @@ let awaited = new Set(ESSENTIAL);
 async function readPart(part) {
   if (!store.session) return;
   try {
-    await READERS[part]();
+    if (!isUser(store.session) || ["session", "vms"].includes(part)) await READERS[part]();
     store.problems[part] = undefined;
     awaited.delete(part);
     store.isLoaded = awaited.size === 0;

@@ -14,6 +14,7 @@ const title = (backup) => [{ text: shortId(backup), class: "mono" }, earlierMark
 /** @param {Api.Backup} backup @returns {Cell} */
 function condition(backup) {
   if (backup.deleting) return { shape: "busy", text: "Deleting" };
+  if (backup.outside_scope) return "Made before the VM was yours";
   if (backup.damage)
     return [
       { shape: "failed", text: "Damaged" },

@@ -8,6 +8,7 @@ import { formSteps } from "./invented/form-steps.mjs";
 import { forwardSteps } from "./invented/forward-steps.mjs";
 import { pageSteps } from "./invented/page-steps.mjs";
 import { PAGES } from "./invented/pages.mjs";
+import { personSteps } from "./invented/person-steps.mjs";
 import { replicaSteps } from "./invented/replica-steps.mjs";
 import { serve } from "./invented/server.mjs";
 import {
@@ -197,6 +198,7 @@ const steps = {
 
   ...pageSteps,
   ...formSteps,
+  ...personSteps,
   ...backupSteps,
   ...replicaSteps,
   ...forwardSteps,

@@ -18,6 +18,7 @@ test("the form of a rule loses no limit", () => {
   const rights = {
     role: "operator",
     scope: { team: "web", note: "a=b, c" },
+    backups: true,
     max_vms: 0,
     max_cpus: 8,
     bridges: ["br0", "br1"],

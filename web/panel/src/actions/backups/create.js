@@ -7,7 +7,7 @@ import { size } from "../../logic/format.js";
 import { isUnfinished, queue } from "../../store/queue.js";
 import { ask } from "../../ui/dialog.js";
 import { nameOrCount } from "../vms.js";
-import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-fields.js";
+import { enqueueLong, targetField, targetsOfScope, whyNoTarget, whyNotFor } from "./rights-and-fields.js";
 
 /** @param {Vm | undefined} vm @param {string} target */
 async function create(vm, target) {
@@ -26,7 +26,7 @@ function begin(vm, target) {
 
 /** @param {readonly Vm[]} vms */
 export async function askToBackUp(vms) {
-  const targets = await read("/backup-targets");
+  const targets = targetsOfScope() ?? (await read("/backup-targets"));
   if (!targets.length) throw new Error(whyNoTarget(targets));
   ask({
     title: `Back up ${nameOrCount(vms)}`,
@@ -46,11 +46,12 @@ export async function askToBackUp(vms) {
 export function backUp(vm, targets, obstacle) {
   const title = `Back up ${vm?.name ?? "the cluster's state"}`;
   const start = (/** @type {Record<string, string>} */ { target }) => begin(vm, target);
-  const all = targets ?? [];
+  const known = targetsOfScope() ?? targets;
+  const all = known ?? [];
   return {
     label: all.length > 1 ? "Back up now…" : "Back up now",
     name: `Back up now: ${subjectOf({ vm: vm?.name })}`,
-    reason: whyNotFor({ vm: vm?.name }) || whyNoTarget(targets) || obstacle,
+    reason: whyNotFor({ vm: vm?.name }) || whyNoTarget(known) || obstacle,
     run: () =>
       all.length > 1
         ? ask({ title, fields: [targetField(all)], submit: "Back up", run: start })

@@ -2,6 +2,7 @@
 import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { madeAt, shortId } from "../../logic/backups.js";
+import { hasScope } from "../../logic/rights.js";
 import { store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { askToRestore } from "./restore.js";
@@ -79,7 +80,7 @@ function askToDelete(backup) {
 
 /** @param {Api.Backup} backup @returns {Action[]} */
 export function backupActions(backup) {
-  if (backup.deleting) return [];
+  if (backup.deleting || backup.outside_scope) return [];
   const id = shortId(backup);
   const reason = whyNotFor(backup);
   const browse = async () => (await import("./files.js")).askToBrowse(backup);
@@ -88,12 +89,14 @@ export function backupActions(backup) {
     { label: "Files…", name: `Files in ${id}`, reason, run: browse },
   ];
   const keep = { label: "Keep", name: `Keep ${id}`, reason, run: () => send("POST", `/backups/${backup.id}/keep`) };
+  const remove = { label: "Delete…", name: `Delete ${id}`, reason, run: () => askToDelete(backup) };
+  if (hasScope(store.session)) return [...ofVm, ...(backup.by_scope ? [remove] : [])];
   return [
     ...(backup.vm ? ofVm : []),
     { label: "Verify…", name: `Verify ${id}`, reason, run: () => askToVerify(backup) },
     ...screenActions(backup.boot_test, id),
     ...(backup.damage ? [] : [{ label: "Copy…", name: `Copy ${id}`, reason, run: () => askToCopy(backup) }]),
     ...(backup.scheduled ? [keep] : []),
-    { label: "Delete…", name: `Delete ${id}`, reason, run: () => askToDelete(backup) },
+    remove,
   ];
 }

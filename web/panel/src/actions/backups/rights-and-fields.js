@@ -4,26 +4,28 @@ import { enqueue, newLane } from "../../store/queue.js";
 import { hosts, store, whyNoChange } from "../../store/store.js";
 import { optionsOf } from "../../ui/dialog.js";
 
+/** @typedef {{name: string}} Target */
+
 /** A lane of their own, so that stopping several VMs never waits for a backup. */
 const LANE = newLane(2);
 
 /** @param {string} title @param {() => Promise<string>} run */
 export const enqueueLong = (title, run) => enqueue(title, run, LANE);
 
-/** Why the session cannot act on backups now. @param {"operator" | "admin"} need */
-export const whyNot = (need) =>
-  hasScope(store.session) ? "A token with a scope can only list the backups of its VMs." : whyNoChange(need);
-
 /** Backups of the cluster's state contain all secrets, so they need an admin. @param {{vm?: string}} about */
-export const whyNotFor = ({ vm }) => whyNot(vm ? "operator" : "admin");
+export const whyNotFor = ({ vm }) => whyNoChange(vm ? "backups" : "admin");
 
-/** @param {readonly Api.BackupTarget[] | undefined} targets */
+/** A scope cannot list the targets, but its session names them. @returns {Target[] | undefined} */
+export const targetsOfScope = () =>
+  hasScope(store.session) ? (store.session?.backup_targets ?? []).map((name) => ({ name })) : undefined;
+
+/** @param {readonly Target[] | undefined} targets */
 export function whyNoTarget(targets) {
   if (!targets) return "The backup targets are not known.";
   return targets.length ? "" : "The cluster has no backup target. An admin can add one on the page Backups.";
 }
 
-/** @param {readonly Api.BackupTarget[]} targets @returns {Field} */
+/** @param {readonly Target[]} targets @returns {Field} */
 export const targetField = (targets) => ({
   name: "target",
   label: "Target",

@@ -4,11 +4,11 @@ import { scheduleFor } from "../../logic/backup-forms.js";
 import { everyText, nextRun, scheduleSubject } from "../../logic/backups.js";
 import { CLUSTER_STATE } from "../../logic/coverage.js";
 import { LABELS_HINT } from "../../logic/labels.js";
-import { store, vmIdOf } from "../../store/store.js";
+import { store, vmIdOf, whyNoChange } from "../../store/store.js";
 import { ask, optionsOf } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
 import { AT_ONCE, atField, refuseSecond, saveSchedule, timeField } from "../retention.js";
-import { targetField, whyNoTarget, whyNot } from "./rights-and-fields.js";
+import { targetField, whyNoTarget } from "./rights-and-fields.js";
 
 /** @param {Api.BackupSchedule} schedule @param {string} now */
 const put = (schedule, now) => saveSchedule("/backup-schedules", schedule, now);
@@ -70,7 +70,7 @@ const subjectFields = () => [
     options: [
       { value: "all", label: "All VMs" },
       { value: "labels", label: "VMs with these labels" },
-      ...(whyNot("admin") ? [] : [{ value: "cluster", label: CLUSTER_STATE }]),
+      ...(whyNoChange("admin") ? [] : [{ value: "cluster", label: CLUSTER_STATE }]),
     ],
     hint: "To schedule a single VM, use the tab Backups on its page.",
   },
@@ -90,7 +90,7 @@ export function addSchedule(targets, vm) {
         return put({ ...subject, vm: vm?.id, ...ruleOf(values) }, now);
       },
     });
-  return { label: "Add a schedule…", reason: whyNot("operator") || whyNoTarget(targets), run };
+  return { label: "Add a schedule…", reason: whyNoChange("operator") || whyNoTarget(targets), run };
 }
 
 /** @param {Api.BackupSchedule} schedule @param {readonly Api.BackupTarget[]} targets @returns {Action[]} */
@@ -98,7 +98,8 @@ function scheduleActions(schedule, targets) {
   const { labels, cluster, target } = schedule;
   const vm = vmIdOf(schedule.vm);
   const which = `${scheduleSubject(schedule)} to ${target}`;
-  const reason = whyNot(cluster ? "admin" : "operator") || (schedule.vm && !vm ? `There is no VM ${schedule.vm}.` : "");
+  const reason =
+    whyNoChange(cluster ? "admin" : "operator") || (schedule.vm && !vm ? `There is no VM ${schedule.vm}.` : "");
   /** @type {Dialog} */
   const edit = {
     title: which,

@@ -1,9 +1,9 @@
 // Shows the screen at the end of a boot test.
 import { request } from "../../api/client.js";
 import { bootTestText } from "../../logic/backups.js";
-import { store } from "../../store/store.js";
+import { hasScope } from "../../logic/rights.js";
+import { store, whyNoChange } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
-import { whyNot } from "./rights-and-fields.js";
 
 /** @param {Api.BootTest} test */
 async function show(test) {
@@ -19,12 +19,12 @@ async function show(test) {
 
 /** @param {Api.BootTest | undefined} test @param {string} of @returns {Action[]} */
 export const screenActions = (test, of) =>
-  test?.screen_on
+  test?.screen_on && !hasScope(store.session)
     ? [
         {
           label: "Screen…",
           name: `Screen in the boot test of ${of}`,
-          reason: whyNot("operator"),
+          reason: whyNoChange("operator"),
           run: () => show(test),
         },
       ]

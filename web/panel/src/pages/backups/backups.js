@@ -67,7 +67,7 @@ function resultActions(status, targets) {
   };
   return [
     ...screenActions(status.boot_test, name ?? ""),
-    ...(name && newest ? [restore] : []),
+    ...(name && newest && !newest.outside_scope ? [restore] : []),
     ...(name && !vm ? [] : [create]),
   ];
 }

@@ -1,8 +1,8 @@
 // The table of backup targets. Its dialogs are loaded when they are first needed.
-import { enqueueLong, whyNot } from "../../actions/backups/rights-and-fields.js";
+import { enqueueLong } from "../../actions/backups/rights-and-fields.js";
 import { send } from "../../api/client.js";
 import { age, count, sentence } from "../../logic/format.js";
-import { store, whyNotAllowed } from "../../store/store.js";
+import { store, whyNoChange, whyNotAllowed } from "../../store/store.js";
 import { table } from "../../ui/table.js";
 
 const dialogs = () => import("./target-dialogs.js");
@@ -10,7 +10,7 @@ const dialogs = () => import("./target-dialogs.js");
 /** @param {readonly Api.BackupTarget[] | undefined} targets @returns {Action} */
 export const addTarget = (targets) => ({
   label: "Add a target…",
-  reason: whyNot("admin") || (targets ? "" : "The present targets are not known."),
+  reason: whyNoChange("admin") || (targets ? "" : "The present targets are not known."),
   run: async () => (await dialogs()).askToAdd(targets ?? []),
 });
 
@@ -33,13 +33,13 @@ async function prune(name) {
 /** @param {Api.BackupTarget} target @returns {Action[]} */
 function targetActions(target) {
   const { name } = target;
-  const reason = whyNot("admin");
+  const reason = whyNoChange("admin");
   return [
     sheetAction(target),
     {
       label: "Prune",
       name: `Prune ${name}`,
-      reason: whyNot("operator"),
+      reason: whyNoChange("operator"),
       run: () => enqueueLong(`Prune ${name}`, () => prune(name)),
     },
     { label: "Edit…", name: `Edit ${name}`, reason, run: async () => (await dialogs()).askToEdit(target) },

@@ -2,7 +2,6 @@
 import { backUp } from "../../actions/backups/create.js";
 import { backupActions } from "../../actions/backups/one.js";
 import { askToUndoRestore } from "../../actions/backups/restore.js";
-import { whyNot } from "../../actions/backups/rights-and-fields.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
 import { whyNotAtOwner } from "../../actions/vms.js";
 import { query } from "../../logic/addresses.js";
@@ -10,7 +9,7 @@ import { covers, lastResult, proofText, troubleText } from "../../logic/backups.
 import { memo } from "../../logic/memo.js";
 import { hasScope } from "../../logic/rights.js";
 import { resource } from "../../store/resource.js";
-import { store } from "../../store/store.js";
+import { store, whyNoChange } from "../../store/store.js";
 import { backupTable } from "../../ui/backup-table.js";
 import { view } from "../../ui/view.js";
 import html from "./backups.html";
@@ -53,7 +52,7 @@ export function backupsTab(vm) {
       // A replaced VM has the id of its successor as that of its guest.
       hasReplaced: () =>
         store.vms.some(({ id, passive, guest_id }) => passive && guest_id === vm().id && id !== guest_id),
-      undo: () => ({ label: "Undo the restore…", reason: whyNot("operator"), run: () => askToUndoRestore(vm()) }),
+      undo: () => ({ label: "Undo the restore…", reason: whyNoChange("backups"), run: () => askToUndoRestore(vm()) }),
       schedule: () => addSchedule(targets.value, vm()),
       list: backupTable({ rows: () => backups.value, actions: backupActions, empty: "This VM has no backups." }),
       scheduleList: scheduleTable(

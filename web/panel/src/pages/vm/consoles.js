@@ -10,7 +10,7 @@ const HTML = `<p class="part" :hidden="!refusal" x-text="refusal"></p><div class
 export function consoleTab(kind) {
   return (vm) =>
     view(HTML, (life) => {
-      const refusal = missingRight(store.session, "vm");
+      const refusal = missingRight(store.session, "power");
       // Alpine's CSP build refuses to bind attributes of frames.
       const frame = Object.assign(document.createElement("iframe"), {
         title: kind === "console" ? "Serial console" : "Screen",

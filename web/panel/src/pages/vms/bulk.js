@@ -85,7 +85,7 @@ export function bulkActions(vms, selectNone, selectAll) {
             { label: "Select all listed VMs", run: selectAll },
             ...["Pause", "Resume"].map((label) => powerAction(vms, label)),
             ...["Protect", "Unprotect"].map((label) => protection(vms, label)),
-            { label: "Back up…", reason: whyNoChange("operator"), run: backUp },
+            { label: "Back up…", reason: whyNoChange("backups"), run: backUp },
             ...further,
           ],
         }),

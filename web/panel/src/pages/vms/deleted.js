@@ -41,7 +41,7 @@ export const deletedVms = diskSection("Recently deleted", "deleted", (disks) =>
       { title: "Deleted", cell: (disk) => `${age(disk.deleted_at, store.now)} ago` },
     ],
     actions: (disk) => [
-      { label: "Undelete", name: `Undelete ${disk.vm}`, reason: whyNoChange("operator"), run: () => undelete(disk) },
+      { label: "Undelete", name: `Undelete ${disk.vm}`, reason: whyNoChange("backups"), run: () => undelete(disk) },
     ],
   }),
 );

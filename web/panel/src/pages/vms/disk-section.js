@@ -17,7 +17,8 @@ const HTML = `<details class="part" @toggle="section.isOpen = $el.open">
 export const diskSection = (title, standing, tableOf) =>
   view(HTML, (life) => {
     const section = Alpine.reactive({ isOpen: false });
-    const whyHidden = () => (hasScope(store.session) ? missingRight(store.session, "operator") : "");
+    const need = standing === "deleted" ? "backups" : "operator";
+    const whyHidden = () => (hasScope(store.session) ? missingRight(store.session, need) : "");
     // Every node must answer this request, so it is only sent while the section is open.
     /** @type {import("../../store/resource.js").Resource<{disks: Api.HostDisk[], silent?: string[]}>} */
     const disks = resource(life, () => (section.isOpen && !whyHidden() ? "/disks" : ""));
