@@ -5,7 +5,8 @@ import { resource } from "../store/resource.js";
 import { store } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { longTable } from "../ui/long-table.js";
-import { starter, taskList, taskTitle } from "../ui/task-list.js";
+import { starter, taskTitle } from "../ui/task-list.js";
+import { taskList } from "../ui/task-table.js";
 import { view } from "../ui/view.js";
 
 const HTML = `<h1>Tasks</h1><div x-view="taskList"></div>

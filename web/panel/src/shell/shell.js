@@ -12,7 +12,8 @@ import { store } from "../store/store.js";
 import { ESSENTIAL } from "../store/sync.js";
 import { warnBeforeClosing } from "../store/unsaved.js";
 import { openDialog, perform } from "../ui/dialog.js";
-import { ownJobs, runningTasks, taskList, taskSummary } from "../ui/task-list.js";
+import { lazy } from "../ui/lazy.js";
+import { ownJobs, runningTasks, taskSummary } from "../ui/task-list.js";
 import { view } from "../ui/view.js";
 import { listenForKeys } from "./keys.js";
 import { PLACES, pageOf, preloadPages } from "./pages.js";
@@ -129,7 +130,7 @@ export const shell = view(html, (life) => {
     shell: state,
     store,
     queue,
-    taskList,
+    taskList: lazy(async () => (await import("../ui/task-table.js")).taskList),
     places: PLACES,
     dockPlaces: PLACES.filter((place) => place.icon),
     openDialog,
