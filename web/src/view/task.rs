@@ -10,7 +10,7 @@ use waifud_api::{
 };
 use waifud_consensus::state::{ReadError, View};
 use waifud_control::templates::holder::progress;
-use waifud_model::{backup::short_id, scope::Scope, template::Claim};
+use waifud_model::{backup::short_id, scope::Scope, template::Claim, token::Role};
 use waifud_tasks::{Kind, Object, Outcome, Record};
 
 /// The tasks that the caller may see, oldest first. With `here`, only those in this node's registry.
@@ -18,6 +18,10 @@ pub(crate) async fn list(app: &App, caller: &Caller, query: TasksQuery, here: bo
     let mut records = app.tasks.records();
     records.retain(|record| query.all || !matches!(record.kind, Kind::Import | Kind::Download));
     records.retain(|record| query.selects(record.id, record.end.is_some()));
+    if caller.role < Role::Operator {
+        // That of a boot test has the guest's console.
+        records.iter_mut().filter(|record| record.kind == Kind::Verify).for_each(|record| record.log.clear());
+    }
     let (owned, scope) = (app.clone(), caller.scope.clone());
     let read = app.consensus.read(move |view| {
         let mut tasks = Vec::new();

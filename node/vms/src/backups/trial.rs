@@ -41,7 +41,13 @@ impl Backups {
     /// Boots `vm` from a backup until its agent answers or its console asks for a login, or shows the awaited text.
     pub async fn boot(&self, backup: &Backup, vm: &Vm, awaited: &Awaited, by: Actor) -> Result<()> {
         let task = self.node.jobs.tasks.begin(Kind::Verify, Object::Backup(backup.id), "restore and boot", Some(by));
-        task.finish(self.test(&task, backup, vm, awaited).await)
+        let tested = self.test(&task, backup, vm, awaited).await;
+        // Viewers see the error of a task, and may not see what a guest prints.
+        if let Err(Error::NoAnswer { why, .. }) = &tested {
+            task.end(Some(why.clone()));
+            return tested;
+        }
+        task.finish(tested)
     }
 
     /// The picture of the last test of a backup on this node.
