@@ -8,11 +8,13 @@ use super::{
     },
 };
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value::Null;
+use serde_json::{Value::Null, json};
+use std::{collections::BTreeSet, time::Duration};
 use waifud_api::{
-    backup::{Backup, Restored},
+    backup::{Backup, BackupStatus, Restored},
     vm::Vm,
 };
+use waifud_backup::fake::FakeTarget;
 use waifud_model::ids::VmId;
 
 impl User {
@@ -89,6 +91,74 @@ impl User {
         let is_done = self.command(&line, &Null, Leave)?.is_some();
         ensure!(is_done || self.is_broken || self.refusal["status"] == 404, "{line} fails: {}", self.refusal);
         Ok(())
+    }
+
+    /// Despite a fault, each scheduled backup gets one copy with its bytes, and a boot test passes. A copy is then restored while
+    /// the first target is away.
+    pub(super) fn copy_and_boot(&mut self, id: VmId) -> Result<()> {
+        let (near, far) = (self.cluster.network.target.clone(), self.cluster.network.target.second());
+        let name = self.vm(id)?.shown.name.clone();
+        self.insist("PUT backup-targets/far", &json!({ "access": { "location": FakeTarget::SECOND } }))?;
+        self.insist(
+            "PUT backup-schedules",
+            &json!({ "vm": name, "target": "nas", "copy_to": "far", "boot_test": "sun" }),
+        )?;
+        let at = self.rng.within(0..3) as usize;
+        self.arm(at);
+        self.cluster.run_for(Duration::from_secs(5));
+        self.strike()?;
+        self.repair()?;
+        // A test that the fault has interrupted would wait for half an hour.
+        self.insist("PUT backup-schedules", &json!({ "vm": name, "target": "nas", "boot_test": "sat" }))?;
+        let mut gap = None;
+        for _ in 0..60 {
+            gap = self.gap_in_proof(id)?;
+            if gap.is_none() {
+                break;
+            }
+            self.cluster.run_for(Duration::from_secs(10));
+        }
+        ensure!(gap.is_none(), "VM {id} lacks {}", gap.unwrap_or_default());
+
+        let backup = self.any_backup().context("the ledger has no backup")?;
+        let copy: Backup = serde_json::from_value(self.insist(&format!("POST backups/{backup}/copy?to=far"), &Null)?)?;
+        ensure!(
+            stored::backup(&far, &copy.id.to_string()).as_ref() == self.ledger.backups.get(&backup),
+            "{copy:?} differs"
+        );
+        near.set_away(true);
+        let query = format!("to={}", self.any_name()?);
+        let restored = self.restore_backup(&backup, &query);
+        near.set_away(false);
+        ensure!(
+            restored?.is_some() || self.refusal["code"] != "backup_failed",
+            "no copy is restored: {}",
+            self.refusal
+        );
+        self.insist("DELETE backup-targets/far", &Null).map(drop)
+    }
+
+    fn gap_in_proof(&mut self, id: VmId) -> Result<Option<String>> {
+        let name = self.vm(id)?.shown.name.clone();
+        let (near, far) = (self.cluster.network.target.clone(), self.cluster.network.target.second());
+        let all: Vec<Backup> = self.list(&format!("backups?vm={name}"))?;
+        let mut copied = BTreeSet::new();
+        for (copy, original) in all.iter().filter_map(|copy| Some((copy, copy.copy_of?))) {
+            ensure!(copied.insert(original), "backup {original} was copied twice");
+            let bytes = stored::backup(&near, &original.to_string());
+            ensure!(bytes.is_none() || bytes == stored::backup(&far, &copy.id.to_string()), "{copy:?} differs");
+        }
+        let newest = all.iter().rfind(|backup| backup.scheduled && backup.copy_of.is_none());
+        if newest.is_none_or(|newest| !copied.contains(&newest.id)) {
+            return Ok(Some(format!("a copy of {newest:?}")));
+        }
+        let statuses: Vec<BackupStatus> = self.list("backup-status")?;
+        let test =
+            statuses.into_iter().find(|status| status.vm.as_ref() == Some(&name)).and_then(|status| status.boot_test);
+        Ok(test
+            .as_ref()
+            .is_none_or(|test| test.result != "passed")
+            .then(|| format!("a boot test that passed: {test:?}")))
     }
 
     pub(super) fn delete_backup(&mut self) -> Result<()> {

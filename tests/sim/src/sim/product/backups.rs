@@ -1,5 +1,5 @@
-//! A short run in which one VM with a schedule is changed, disturbed and backed up again and again. At last, a restore over it
-//! is undone.
+//! A short run in which one VM with a schedule is changed, disturbed and backed up again and again. Its backups are then
+//! copied and booted. At last, a restore over it is undone.
 
 use super::{cluster::Cluster, faults::Fault, replicas::VERBS, user::User};
 use anyhow::{Context as _, Result, ensure};
@@ -47,6 +47,7 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
         user.cluster.network.target.skipped() > before || !has_data,
         "a backup of the unchanged VM {id} has read everything"
     );
+    user.copy_and_boot(id)?;
     restore_and_undo(user, id)
 }
 
