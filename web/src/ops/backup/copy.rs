@@ -27,9 +27,12 @@ pub(crate) async fn run(
             BackupsError::Invalid(format!("backup {} is {state}, so it is not copied", short_id(backup.id))).into()
         );
     }
+    let guest = backup.guest();
+    let before = app.consensus.read(move |view| view.backups_of(guest)).await?;
     let (copy, is_recorded) =
         app.backup_targets.copy(&backup, &target(app, Some(to)).await?, caller.actor.clone()).await?;
-    let warning = super::audit(app, caller, &copy, is_recorded).await;
+    let is_new = before.iter().all(|old| old.id != copy.id);
+    let warning = if is_new { super::audit(app, caller, &copy, is_recorded).await } else { None };
     let shown = app.consensus.read(move |view| view::backup::one(view, copy)).await?;
     Ok((Done::unchanged(&app.consensus, shown), warning))
 }
