@@ -45,7 +45,8 @@ async fn hourly_backups_are_restored_with_and_without_the_cluster() -> Result<()
         ctl(&cluster, &format!("label from-{name} env- --yes"))?;
     }
     assert!(ctl(&cluster, "backup ls db:/etc --disk data")?.contains("fstab"));
-    assert_eq!(ctl(&cluster, "backup get db@latest:/etc/fstab --disk data")?, "/dev/vdb /srv ext4\n");
+    let got = ctl(&cluster, "backup get db@latest:/etc/fstab --disk data")?;
+    assert!(got.starts_with("/dev/vdb /srv ext4\nusing the backup db@"), "{got}");
     let script = "restic dump --no-lock --host db latest root.raw | cmp - root.raw
         restic dump --no-lock --host db latest vm.json > vm.json";
     targets.with_sheet(cluster.host(1), "s3", script)?;
