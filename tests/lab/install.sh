@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# install.sh [--for demo|test|bench|ceph|arm]: installs the Debian packages that the build and the demonstration, the tests, the
-# benchmarks, a Ceph or an arm64 guest need, on a Debian 12 that has Rust and Node.js. Prints nothing if nothing is missing.
+# install.sh [--for demo|test|bench|ceph|arm|files]: installs the Debian packages that the build and the demonstration, the tests, the
+# benchmarks, a Ceph, an arm64 guest or libguestfs need, on a Debian 12 that has Rust and Node.js. Prints nothing if nothing is missing.
 #
 # It starts no services, because every host of the lab runs its own libvirtd.
 set -euo pipefail
@@ -37,6 +37,7 @@ wanted() { # PURPOSE
 	printf '%s\n' "${build[@]}" "${virtual[@]}" "${lab[@]}"
 	[ "$1" != test ] || printf '%s\n' "${test[@]}" "${containers[@]}"
 	[ "$1" != arm ] || printf '%s\n' "${arm[@]}" mmdebstrap
+	[ "$1" != files ] || echo guestfish
 	[ "$1" != bench ] || printf '%s\n' "${bench[@]}"
 	[[ $1 != @(ceph|bench) ]] || printf '%s\n' "${ceph[@]}" $ceph_in_qemu
 }
@@ -49,7 +50,7 @@ knows_the_kernel() { [ -n "$(apt-cache show "$guest_kernel" 2> /dev/null)" ]; }
 
 installed() { dpkg-query --show --showformat '${db:Status-Abbrev} ${Package}\n' | awk '$1 == "ii" { print $2 }'; }
 
-# Prints apt's output only after a failure. Never removes installed packages.
+# Prints apt's output only after a failure. Removes installed packages only with --remove.
 apt() {
 	local log
 	log=$(mktemp)
@@ -114,7 +115,7 @@ case "${1:-}" in
 "") ;;
 *) sed -n '2,/^set -/s/^# \{0,1\}//p' "$self" >&2 && exit 2 ;;
 esac
-[[ $purpose =~ ^(demo|test|bench|ceph|arm)$ ]] || die "--for demo, test, bench, ceph or arm"
+[[ $purpose =~ ^(demo|test|bench|ceph|arm|files)$ ]] || die "--for demo, test, bench, ceph, arm or files"
 
 mapfile -t packages < <(missing "$purpose")
 if [ ${#packages[@]} = 0 ] && knows_the_kernel; then exit 0; fi
@@ -128,6 +129,8 @@ apt update
 if [ ${#packages[@]} -gt 0 ]; then
 	echo "install: ${packages[*]}"
 	deny_services
+	# libguestfs needs fuse3, which replaces fuse and has its programs.
+	[ "$purpose" != files ] || apt install --remove --no-install-recommends fuse3
 	install "${packages[@]}"
 	[[ " ${packages[*]} " != *" libvirt-daemon-system "* ]] || disable_services '^libvirt'
 	[[ " ${packages[*]} " != *" ceph-mon "* ]] || disable_services '^ceph'

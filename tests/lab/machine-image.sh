@@ -3,6 +3,7 @@
 #
 #   bookworm, trixie   Debian 12 or 13 with what the package waifud depends on, AppArmor, UEFI for guests and the client of Ceph
 #   RELEASE-devices    the same without Ceph, with a kernel that has drivers for real hardware, a TPM for guests, and virtiofsd
+#   trixie-guestfs     Debian 13 with AppArmor and libguestfs
 #   zfs                Debian 12 with ZFS in place of all that. DKMS compiles it, which takes most of the time
 #
 # The result is cached by the hash of its recipe.
@@ -27,12 +28,16 @@ bookworm-devices | trixie-devices)
 	# In Debian 12, it is part of QEMU.
 	[ "$release" = bookworm ] || packages+=(virtiofsd)
 	;;
+trixie-guestfs)
+	release=trixie
+	packages+=(apparmor ovmf curl guestfish)
+	;;
 zfs)
 	release=bookworm
 	packages+=(linux-headers-cloud-amd64 zfs-dkms zfsutils-linux libvirt-clients)
 	hooks=(--customize-hook='ls "$1"/lib/modules/*/updates/dkms/zfs.ko && rm -rf "$1"/usr/src/* "$1"/usr/lib/gcc')
 	;;
-*) die "bookworm, trixie, one of them with -devices, or zfs?" ;;
+*) die "bookworm, trixie, one of them with -devices, trixie-guestfs, or zfs?" ;;
 esac
 
 PATH=$PATH:/usr/sbin:/sbin

@@ -124,6 +124,13 @@ suite debian slow 25 web/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phon
 	node/hypervisor/src/agent node/vms/src/jobs/freeze.rs tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
 debian() { cargo_test --test guests datasources::; }
 
+suite files slow 20 node/backup/src/guest 'node/package/waifud-reader*' web/src/ops/backup/put_back.rs \
+	tests/lab/{file-systems,guestfs}.sh tests/tests/guests/backup_files.rs
+files() {
+	tests/lab/install.sh --for files
+	RUST_TEST_THREADS=1 cargo_test --test guests -- --ignored backup_files::
+}
+
 suite browser slow 15 web/panel/{build.mjs,package-lock.json,src,test/browser} ':!*.d.ts' ':!*/browser/sso.mjs' tests/tests/guests/panel.rs
 browser() { cargo_test --test guests panel::; }
 
@@ -157,6 +164,9 @@ real_packages() { tests/lab/stock.sh --real bookworm upgrade check; }
 
 suite stock_13 release 20
 stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }
+
+suite stock_files release 60
+stock_files() { tests/lab/stock.sh trixie-guestfs install files_in_backups check; }
 
 suite bench release 10
 bench() { tests/lab/bench.sh --smoke; }

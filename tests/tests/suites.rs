@@ -87,7 +87,7 @@ fn planted_fault_makes_its_suite_due() -> Result<()> {
 #[test]
 fn messages_comments_fakes_and_unit_tests_make_nothing_due() -> Result<()> {
     let edits = r#"all() { git ls-files "${@:2}" | xargs sed -i "$1"; }
-        all 's/"/"x/' web/src ':!web/src/auth' '*/fake*' '*/simulation.rs' '*/agent/tests.rs'
+        all 's/"/"x/' web/src ':!web/src/auth' ':!*/put_back.rs' '*/fake*' '*/simulation.rs' '*/agent/tests.rs'
         all 's,^ *//.*,&x\n// x,; s,^use .*;$,& // x,' '*.rs' '*.js'
         all 's,^ */\*\*,&x,' '*.js'
         all '1i/* x\n */' '*.rs'

@@ -1,15 +1,14 @@
 //! `backup`: makes, lists, checks and deletes backups, and reads files in them.
 
 mod choice;
+mod files;
 mod proof;
 mod restore;
 mod schedule;
 mod target;
+mod unpack;
 
-use super::{
-    download,
-    selection::{Selection, VmWord, labelled},
-};
+use super::selection::{Selection, VmWord, labelled};
 use crate::{
     complete, confirm,
     context::Context,
@@ -23,14 +22,14 @@ use std::{
     path::PathBuf,
 };
 use waifud_api::{
-    backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery},
+    backup::{Backup, BackupQuery, BackupsQuery},
     exit::Exit,
     vm::Vm,
 };
 use waifud_model::{
     backup::{Coverage, Damage},
     labels::Label,
-    name::{DiskName, TargetName, VmName},
+    name::{TargetName, VmName},
 };
 
 /// More VMs than this are only counted in a hint.
@@ -159,48 +158,25 @@ pub(crate) enum Command {
         alias = "ls",
         before_help = "Examples:
   waifuctl backup files db-1:/etc
-  waifuctl backup files db-1@2d:/ --disk data"
+  waifuctl backup files db-1@2d:/ --disk data
+  waifuctl backup files db-1:/ --volume rl/home"
     )]
     Files {
         /// The backup, and a path in its file system [default: list the backups]
         #[arg(value_name = "VM[@WHEN]:PATH")]
         path: Option<FileChoice>,
         #[command(flatten)]
-        place: Place,
+        place: files::Place,
     },
-    /// Copy a file out of a backup
+    /// Copy a file or directory out of a backup, to this computer or into a VM
+    ///
+    /// Modes, times and links are kept. A directory never replaces another one, and --into replaces nothing.
     #[command(before_help = "Examples:
   waifuctl backup get db-1@2d:/etc/fstab
-  waifuctl backup get db-1:/etc/fstab fstab.old")]
-    Get {
-        /// The backup, and a path in its file system
-        #[arg(value_name = "VM[@WHEN]:PATH")]
-        path: FileChoice,
-        #[command(flatten)]
-        place: Place,
-        /// File or directory to write to; - is stdout
-        #[arg(default_value = "-")]
-        local: PathBuf,
-    },
-}
-
-/// A file system in a backup.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Place {
-    /// A data disk instead of the root disk
-    #[arg(long, value_name = "NAME")]
-    disk: Option<DiskName>,
-    /// The partition [default: the one with /etc]
-    #[arg(long, value_name = "NUMBER")]
-    partition: Option<u32>,
-}
-
-impl Place {
-    async fn find(self, context: &Context, file: FileChoice) -> Result<(Backup, BackupFileQuery), Failure> {
-        let backup = file.backup.find(context).await?;
-        let disk = self.disk.filter(|disk| disk.as_str() != "root" || backup.disks.contains_key("disk-root.raw"));
-        Ok((backup, BackupFileQuery { path: Some(file.path), disk, partition: self.partition }))
-    }
+  waifuctl backup get db-1:/etc/fstab fstab.old
+  waifuctl backup get db-1@2d:/srv/docs .
+  waifuctl backup get db-1@2d:/srv/docs --into db-1")]
+    Get(files::Get),
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
@@ -241,16 +217,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.progress.done(&format!("{} is kept", label(&kept)), "until you delete it");
             Ok(())
         }
-        Command::Files { path: Some(file), place } => {
-            let (backup, query) = place.find(context, file).await?;
-            context.out.list(&context.value(context.client.backup_directory(backup.id, &query).await?))
-        }
-        Command::Get { path: file, place, local } => {
-            let path = file.path.clone();
-            let (backup, query) = place.find(context, file).await?;
-            let contents = context.client.backup_file(backup.id, &query).await?;
-            download::save(context, contents, &path, path.rsplit('/').next().unwrap_or_default(), &local).await
-        }
+        Command::Files { path: Some(file), place } => files::list(context, file, place).await,
+        Command::Get(args) => files::get(context, args).await,
     }
 }
 

@@ -164,7 +164,7 @@ pub(super) async fn pull(context: &Context, remote: &RemoteFile, local: &Path) -
     let RemoteFile { vm, path } = remote;
     // If the file does not exist, a local one is kept.
     let contents = context.client.read_file(vm, path).await?;
-    download::save(context, contents, &format!("{vm}:{path}"), remote.name(), local).await
+    download::save(context, contents, (&format!("{vm}:{path}"), None), remote.name(), local).await
 }
 
 #[cfg(test)]

@@ -219,10 +219,23 @@ impl Row for BackupSchedule {
 }
 
 impl Row for BackupEntry {
-    const COLUMNS: &'static [Column] = &[Column::text("NAME"), Column::text("KIND"), Column::number("SIZE")];
+    const COLUMNS: &'static [Column] = &[
+        Column::text("NAME"),
+        Column::text("KIND"),
+        Column::number("SIZE"),
+        Column::text("MODE"),
+        Column::text("MODIFIED"),
+    ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        vec![self.name().into(), self.kind.as_str().into(), style.size(self.size).into()]
+        let modified = self.modified_at.map(|at| if style.human { clock(at) } else { at.to_string() });
+        vec![
+            self.name().into(),
+            self.kind.as_str().into(),
+            style.size(self.size).into(),
+            Cell::or_dash(self.mode.as_ref()),
+            Cell::or_dash(modified),
+        ]
     }
 
     fn name(&self) -> String {

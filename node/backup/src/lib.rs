@@ -29,7 +29,7 @@ pub use access::{Access, check_location};
 pub use any::{AnyRepository, Repositories, Restic, WriteAt};
 pub use control::Control;
 pub use error::BackupError;
-pub use guest::{Entry, GuestFiles, Partition};
+pub use guest::{Entry, GuestFiles, Kind, Partition, Place, Readers, Tree};
 pub use parent::COMPARED_WITHIN;
 pub use prune::Pruned;
 pub use repository::{Repository, Stored, TAG};

@@ -46,9 +46,13 @@ impl Backup {
         }
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = String> {
+        self.files.iter().map(|file| file.name.clone())
+    }
+
     pub(crate) fn file(&self, name: &str) -> Result<&File> {
         self.files.iter().find(|file| file.name == name).ok_or_else(|| {
-            let names: Vec<&str> = self.files.iter().map(|file| file.name.as_str()).collect();
+            let names = Vec::from_iter(self.names());
             BackupError::NoFile(format!("the backup has no file {name}; it has {}", names.join(", ")))
         })
     }

@@ -16,10 +16,13 @@ use std::{
 const SECTION: &str = "8";
 
 /// The package's files for systemd, by name.
-pub(super) const UNITS: [(&str, &str); 4] = [
+pub(super) const UNITS: [(&str, &str); 7] = [
     ("waifud.service", include_str!("../../package/waifud.service")),
     ("waifud-guests.service", include_str!("../../package/waifud-guests.service")),
     ("waifud-moves.service", include_str!("../../package/waifud-moves.service")),
+    ("waifud-reader.socket", include_str!("../../package/waifud-reader.socket")),
+    ("waifud-reader@.service", include_str!("../../package/waifud-reader@.service")),
+    ("63-waifud.rules", include_str!("../../package/63-waifud.rules")),
     ("zfs.conf", include_str!("../../package/zfs.conf")),
 ];
 

@@ -1,10 +1,12 @@
 //! Backups of VMs and of the cluster's state, and how well they cover the VMs.
 
 mod boot_test;
+mod files;
 mod sheet;
 mod target;
 
 pub use boot_test::BootTest;
+pub use files::{BackupEntry, BackupFileQuery, FilesRestored, RestoreFiles};
 pub use sheet::{RecoverySheet, SheetError};
 pub use target::{
     BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, MailSettings, NotifyQuery, NotifySettings,
@@ -18,7 +20,7 @@ use waifud_model::{
     backup::Damage,
     digest::Sha256,
     ids::VmId,
-    name::{DeviceName, DiskName, NodeName, PoolName, TargetName, VmName},
+    name::{DeviceName, NodeName, PoolName, TargetName, VmName},
     size::ByteSize,
     storage::Interval,
 };
@@ -298,33 +300,4 @@ pub struct Restored {
     pub replaced: Option<VmName>,
     /// What differs from the backup, as text for people.
     pub notes: Vec<String>,
-}
-
-/// The query of the requests for files in a backup.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct BackupFileQuery {
-    /// The path in the file system; `/` by default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub path: Option<String>,
-    /// A data disk instead of the root disk.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[param(value_type = Option<String>)]
-    pub disk: Option<DiskName>,
-    /// The number of the partition. By default it is the one that has `/etc`, or the only readable one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partition: Option<u32>,
-}
-
-/// An entry of a directory in a backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BackupEntry {
-    /// Its name.
-    pub name: String,
-    /// `file`, `directory`, `link` or `other`.
-    pub kind: String,
-    /// Its size in bytes.
-    #[schema(value_type = u64)]
-    pub size: ByteSize,
 }

@@ -271,6 +271,9 @@ pub const VM_UNDO_RESTORE: &str = "/api/v1/vms/{name}/undo-restore";
 pub const BACKUP_DIRECTORY: &str = "/api/v1/backups/{id}/directory";
 /// `GET` gives the bytes of a file in a backup (the same query).
 pub const BACKUP_FILE: &str = "/api/v1/backups/{id}/file";
+/// `POST` puts files of a backup into a guest (query [`RestoreFiles`](crate::backup::RestoreFiles)) and gives
+/// [`FilesRestored`](crate::backup::FilesRestored).
+pub const VM_RESTORE_FILES: &str = "/api/v1/vms/{name}/restore-files";
 /// `POST` backs a VM up (query [`BackupQuery`](crate::backup::BackupQuery)) and gives the backup.
 pub const VM_BACKUPS: &str = "/api/v1/vms/{name}/backups";
 /// `POST` does the same for the cluster's state.

@@ -5,10 +5,10 @@ use crate::{
     app::{App, request_id},
     auth::roles::{Admin, BackupOperator, Operator, Viewer, WholeViewer},
     caller::Caller,
-    console::Reader,
+    console::{self, Place, Reader, pass_whole},
     ops::{
         answer::{changed, gone, uncached, with_warning},
-        backup::{self, boot_test, restore},
+        backup::{self, boot_test, put_back, restore},
         owner::OwnerRequest,
     },
     problem::Failure,
@@ -23,14 +23,14 @@ use crate::{
 use axum::{
     Json,
     body::Body,
-    extract::State,
+    extract::{Request, State},
     response::{IntoResponse as _, Response},
 };
 use http::{StatusCode, header};
 use waifud_api::{
     backup::{
-        Backup, BackupCopyQuery, BackupEntry, BackupFileQuery, BackupQuery, BackupStatus, BackupsQuery, RestoreQuery,
-        Restored, UndoRestoreQuery, VerifyQuery,
+        Backup, BackupCopyQuery, BackupEntry, BackupFileQuery, BackupQuery, BackupStatus, BackupsQuery, FilesRestored,
+        RestoreFiles, RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
     },
     headers::OCTET_STREAM,
 };
@@ -251,7 +251,9 @@ pub(super) async fn undo_restore(
     Ok(changed(StatusCode::OK, backup::undo::run(&app, &caller.author(key), name, query).await?))
 }
 
-/// List a directory in a backup. This reads ext2, ext3 and ext4.
+/// List a directory in a backup.
+///
+/// Every node reads ext2, ext3 and ext4. For XFS, btrfs, NTFS, FAT and LVM, the answering node needs the package `guestfish`.
 #[utoipa::path(get, path = "/api/v1/backups/{id}/directory", tag = "backups", operation_id = "list_backup_directory",
     params(("id" = String, Path), BackupFileQuery),
     responses((status = 200, body = Vec<BackupEntry>)))]
@@ -265,7 +267,7 @@ pub(super) async fn directory(
     Ok(uncached(Json(app.backups.directory(&found, query).await?).into_response()))
 }
 
-/// Read a file in a backup. The audit trail records that.
+/// Read a file in a backup, or a directory as a tar archive. The audit trail records that.
 #[utoipa::path(get, path = "/api/v1/backups/{id}/file", tag = "backups", operation_id = "read_backup_file",
     params(("id" = String, Path), BackupFileQuery),
     responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream")))]
@@ -281,14 +283,35 @@ pub(super) async fn file(
     Ok(attachment(&app, caller, (size, bytes)))
 }
 
+/// Put a file or directory of a backup into the guest of a VM, beside what is there.
+///
+/// If its name is taken, it gets the ending `.backup-ID`. The guest needs its agent, `sh` and `tar`, and twice the room for a moment.
+/// The VM's node reads the backup.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/restore-files", tag = "backups", operation_id = "restore_files",
+    params(("name" = String, Path), RestoreFiles),
+    responses((status = 200, body = FilesRestored)))]
+pub(super) async fn restore_files(
+    BackupOperator(caller): BackupOperator,
+    State(app): State<App>,
+    name: VmRef,
+    Query(query): Query<RestoreFiles>,
+    request: Request,
+) -> Result<Response, Failure> {
+    let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
+    let found = backup::find_for(&app, &caller, query.backup).await?;
+    if let Some(owner) = elsewhere {
+        return pass_whole(&app, &caller, vm, owner, request, None).await;
+    }
+    // If the client leaves, the guest is still tidied up.
+    let restore = async move { Ok(Json(put_back::run(&app, &caller, (&vm, &found), query).await?).into_response()) };
+    request_id::detached(restore).await
+}
+
 /// A file to download. It breaks off when the caller's token is revoked.
-pub(super) fn attachment(app: &App, caller: Caller, (size, bytes): (u64, Upload)) -> Response {
+pub(super) fn attachment(app: &App, caller: Caller, (size, bytes): (impl Into<Option<u64>>, Upload)) -> Response {
     let reader = Reader::new(app, caller, None);
     let bytes = broken_off_by(bytes, async move { reader.forbidden().await });
-    let headers = [
-        (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
-        (header::CONTENT_LENGTH, size.to_string()),
-        (header::CONTENT_DISPOSITION, "attachment".to_owned()),
-    ];
-    uncached((headers, Body::from_stream(bytes)).into_response())
+    let headers = [(header::CONTENT_TYPE, OCTET_STREAM), (header::CONTENT_DISPOSITION, "attachment")];
+    let length = size.into().map(|size| [(header::CONTENT_LENGTH, size.to_string())]);
+    uncached((headers, length, Body::from_stream(bytes)).into_response())
 }

@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 18] = [
+const LIVE: [&str; 19] = [
+    "/api/v1/vms/{name}/restore-files",
     "/api/v1/batch",
     "/api/v1/session/codes/{code}",
     "/api/v1/nodes/{name}/devices",
@@ -38,7 +39,12 @@ const LIVE: [&str; 18] = [
 ];
 
 /// Routes that act in a guest. They change no object of the cluster, so none of the rules for writes applies.
-const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
+const IN_GUEST: [&str; 4] = [
+    "/api/v1/vms/{name}/restore-files",
+    "/api/v1/vms/{name}/shell",
+    "/api/v1/vms/{name}/exec",
+    "/api/v1/vms/{name}/file",
+];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
 const UNSEEN: [&str; 21] = [

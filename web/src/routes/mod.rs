@@ -209,6 +209,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(backups::restore))
         .routes(routes!(backups::directory))
         .routes(routes!(backups::file))
+        .routes(routes!(backups::restore_files))
         .routes(routes!(backups::keep))
         .routes(routes!(backups::copy))
         .routes(routes!(backups::screen))

@@ -39,7 +39,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 188] = [
+const OPERATIONS: [(&str, &str, Rule); 189] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -143,6 +143,7 @@ const OPERATIONS: [(&str, &str, Rule); 188] = [
     ("get", "/api/v1/backups/{id}/directory", Rule::Backups),
     ("get", "/api/v1/backups/{id}/file", Rule::Backups),
     ("post", "/api/v1/vms/{name}/backups", Rule::Backups),
+    ("post", "/api/v1/vms/{name}/restore-files", Rule::Backups),
     ("post", "/api/v1/cluster/backups", Rule::Forbidden),
     ("get", "/api/v1/backup-targets", Rule::Forbidden),
     ("put", "/api/v1/backup-targets/{name}", Rule::Forbidden),

@@ -186,7 +186,7 @@ pub(super) async fn screen(context: &Context, word: &str, local: &Path) -> Resul
     test.iter().for_each(|test| context.hint(&format!("{}: {test}", clock(test.at))));
     let picture = context.value(context.client.backup_screen(id).await?);
     let parts = stream::try_unfold(picture, async |mut picture| Ok(picture.next().await?.map(|part| (part, picture))));
-    download::save(context, parts, "the picture", &format!("{}.png", short_id(id)), local).await
+    download::save(context, parts, ("the picture", None), &format!("{}.png", short_id(id)), local).await
 }
 
 /// The arguments of `backup copy`.

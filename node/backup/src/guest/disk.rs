@@ -1,6 +1,8 @@
 //! Random access to a disk in a backup, with a cache of the chunks that were used last.
 
-use std::{cell::RefCell, collections::VecDeque};
+use std::{collections::VecDeque, sync::Arc};
+
+use parking_lot::Mutex;
 
 use crate::{
     Result,
@@ -14,20 +16,16 @@ const CACHED_CHUNKS: usize = 8;
 pub(super) struct Disk {
     pub(super) size: u64,
     extents: Vec<Extent>,
-    backup: RefCell<Backup>,
-    /// The chunk that was used last comes first.
-    cache: RefCell<VecDeque<(Id, Vec<u8>)>>,
+    backup: Arc<Mutex<Backup>>,
+    /// The chunk that was used last comes first. It is locked before the backup.
+    cache: Mutex<VecDeque<(Id, Vec<u8>)>>,
 }
 
 impl Disk {
-    pub(super) fn new(backup: Backup, name: &str) -> Result<Self> {
+    pub(super) fn new(shared: &Arc<Mutex<Backup>>, name: &str) -> Result<Self> {
+        let backup = shared.lock();
         let file = backup.file(name)?;
-        Ok(Self {
-            size: file.size,
-            extents: backup.extents(file)?,
-            backup: RefCell::new(backup),
-            cache: RefCell::default(),
-        })
+        Ok(Self { size: file.size, extents: backup.extents(file)?, backup: shared.clone(), cache: Mutex::default() })
     }
 
     /// Bytes beyond the end of the disk read as zeros.
@@ -35,12 +33,12 @@ impl Disk {
         buffer.fill(0);
         let end = offset.saturating_add(buffer.len() as u64);
         let first = self.extents.partition_point(|extent| extent.span.end <= offset);
-        let mut cache = self.cache.borrow_mut();
+        let mut cache = self.cache.lock();
         for extent in self.extents[first..].iter().take_while(|extent| extent.span.start < end) {
             let position = cache.iter().position(|(id, _)| *id == extent.id);
             let content = match position.and_then(|position| cache.remove(position)) {
                 Some((_, content)) => content,
-                None => self.backup.borrow_mut().chunk_unlocked(extent)?,
+                None => self.backup.lock().chunk_unlocked(extent)?,
             };
             let start = offset.max(extent.span.start);
             let length = (end.min(extent.span.end) - start) as usize;

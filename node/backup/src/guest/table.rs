@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::disk::Disk;
+use super::{LVM, RAID, disk::Disk};
 use crate::Result;
 
 const SECTOR: u64 = 512;
@@ -18,8 +18,8 @@ const EXTENDED: [u8; 3] = [0x05, 0x0f, 0x85];
 /// Offset, signature and name. Containers come first, because they may leave an older file system's signature in place.
 const SIGNATURES: &[(u64, &[u8], &str)] = &[
     (0, b"LUKS\xba\xbe", "LUKS"),
-    (512, b"LABELONE", "LVM"),
-    (4096, b"\xfc\x4e\x2b\xa9", "RAID member"),
+    (512, b"LABELONE", LVM),
+    (4096, b"\xfc\x4e\x2b\xa9", RAID),
     (0, b"XFSB", "xfs"),
     (3, b"NTFS    ", "ntfs"),
     (3, b"-FVE-FS-", "BitLocker"),

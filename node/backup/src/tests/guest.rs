@@ -1,4 +1,4 @@
-//! Single files out of disks that `sfdisk` and `mke2fs` made.
+//! Files out of disks that `sfdisk` and `mke2fs` made.
 
 use std::os::unix::fs::{FileExt, symlink};
 
@@ -48,10 +48,20 @@ impl Image {
     }
 }
 
+/// As on a node without libguestfs.
+fn open(files: &GuestFiles, partition: Option<u32>) -> Result<Tree> {
+    files.open(&Place { partition, volume: None }, &Readers::new("/absent", "/absent"), true)
+}
+
+fn list(files: &GuestFiles, partition: Option<u32>, path: &str) -> Result<Vec<Entry>> {
+    open(files, partition)?.list(path)
+}
+
 fn get(files: &GuestFiles, partition: Option<u32>, path: &str) -> Result<Vec<u8>> {
+    let mut tree = open(files, partition)?;
     let mut content = Vec::new();
-    assert_eq!(files.get(partition, path, &mut content)?, content.len() as u64);
-    assert_eq!(files.size(partition, path)?, content.len() as u64);
+    assert_eq!(tree.get(path, &mut content)?, content.len() as u64);
+    assert_eq!(tree.size(path)?, content.len() as u64);
     Ok(content)
 }
 
@@ -78,18 +88,39 @@ fn files_come_from_the_partition_with_etc() {
     assert!(get(&files, None, "/large").unwrap() == large);
     assert_eq!(get(&files, Some(1), "/vmlinuz").unwrap(), b"kernel");
 
-    let list = |path| Vec::from_iter(files.list(None, path).unwrap().iter().map(|e| format!("{} {}", e.kind, e.name)));
-    assert_eq!(list(""), ["link dangling", "directory etc", "file large", "link link", "directory lost+found"]);
-    assert_eq!(list("/etc/"), ["file fstab", "file ä b"]);
-    assert_eq!(list("/dangling"), ["link dangling"]);
-    assert_eq!(files.list(None, "/etc/fstab").unwrap(), [Entry { name: "fstab".to_owned(), kind: "file", size: 4 }]);
+    let names =
+        |path| Vec::from_iter(list(&files, None, path).unwrap().iter().map(|e| format!("{:?} {}", e.kind, e.name)));
+    assert_eq!(names(""), ["Link dangling", "Directory etc", "File large", "Link link", "Directory lost+found"]);
+    assert_eq!(names("/etc/"), ["File fstab", "File ä b"]);
+    assert_eq!(names("/dangling"), ["Link dangling"]);
+    assert_eq!(names("/etc/fstab"), ["File fstab"]);
 
     assert_fails!(get(&files, None, "/vmlinuz"), NoFile(_), "does not exist in partition 2", "partition 1 (ext2");
-    assert_fails!(files.list(None, "/etc/fstab/x"), NoFile(_), "does not exist");
-    assert_fails!(files.size(None, "/etc"), NoFile(_), "is a directory");
-    assert_fails!(files.list(Some(9), "/"), NoFile(_), "no partition 9");
-    assert_fails!(files.list(Some(3), "/"), Unsupported(_), "xfs", "--as");
-    assert_fails!(files.get(None, "/large", &mut &mut [0; 9][..]), Source(_), "could not write /large");
+    assert_fails!(list(&files, None, "/etc/fstab/x"), NoFile(_), "does not exist");
+    assert_fails!(get(&files, None, "/etc"), NoFile(_), "is a directory");
+    assert_fails!(list(&files, Some(9), "/"), NoFile(_), "no partition 9");
+    assert_fails!(list(&files, Some(3), "/"), Unsupported(_), "xfs", "apt install guestfish", "--as");
+    let mut tree = open(&files, None).unwrap();
+    assert_fails!(tree.get("/large", &mut &mut [0; 9][..]), Source(_), "could not write /large");
+}
+
+#[test]
+fn tar_unpacks_a_directory_with_modes_times_and_links() {
+    let image = Image::new("");
+    image.shell(
+        r"mkdir -p tree/docs/inner; cd tree/docs; echo a > inner/a; chmod 4751 inner/a; ln -s ./inner//a link; mkfifo pipe
+          chmod 750 inner; touch -hd @1700000000 . link inner inner/a; cd ../..; mke2fs -qF -t ext4 -d tree disk",
+    );
+    let (_dir, files) = image.back_up();
+    let mut tree = open(&files, None).unwrap();
+    let file =
+        Entry { name: "link".to_owned(), kind: crate::Kind::File, size: 2, mode: 0o4751, modified: 1_700_000_000 };
+    assert_eq!(tree.entry("/docs/link").unwrap(), file);
+    tree.pack("/docs/", &mut fs::File::create(image.dir.path().join("archive")).unwrap()).unwrap();
+    image.shell(
+        r"mkdir new; tar -xpf archive -C new; diff -r -x pipe tree new
+          show() { find $1/docs ! -name pipe -printf '%P %y %m %U %T@ %l\n' | sort; }; show tree > wanted; show new | cmp - wanted",
+    );
 }
 
 #[test]
@@ -100,7 +131,7 @@ fn logical_partitions_are_found_and_ambiguity_is_reported() {
     let (_dir, files) = image.back_up();
     assert_eq!(kinds(&files), ["1 ext3 8", "5 unknown 1", "6 ext4 8"]);
     assert_eq!(get(&files, Some(6), "/a").unwrap(), b"sixth");
-    assert_fails!(files.list(None, "/"), NoFile(_), "choose a partition", "partition 6 (ext4, 8 MiB)");
+    assert_fails!(list(&files, None, "/"), NoFile(_), "choose a partition", "partition 6 (ext4, 8 MiB)");
 }
 
 #[test]
@@ -120,18 +151,23 @@ fn journal_of_a_running_guest_is_replayed() {
 fn unreadable_disks_say_what_was_found() {
     let image = Image::new(r"label: dos\n1MiB,8MiB\n");
     image.file.write_all_at(b"LABELONE", (1 << 20) + 512).unwrap();
-    assert_fails!(image.back_up().1.list(None, "/"), Unsupported(_), "partition 1 (LVM, 8 MiB)", "--as");
+    assert_fails!(
+        list(&image.back_up().1, None, "/"),
+        Unsupported(_),
+        "partition 1 (LVM, 8 MiB)",
+        "apt install guestfish"
+    );
 
     let image = Image::new("");
     image.format("ext4", 0, &[("a", b"")]);
     image.file.write_all_at(b"garbage", 1024).unwrap();
     let (_dir, files) = image.back_up();
-    assert_fails!(files.list(None, "/"), Unsupported(_), "corrupt", "--as");
+    assert_fails!(list(&files, None, "/"), Unsupported(_), "corrupt", "--as");
 
     // A table whose place and size are far beyond the disk.
     let image = Image::new(r"label: gpt\n1MiB,8MiB\n");
     image.file.write_all_at(&[0xff; 16], 512 + 72).unwrap();
-    assert_fails!(image.back_up().1.list(None, "/"), Unsupported(_), "empty partition table");
+    assert_fails!(list(&image.back_up().1, None, "/"), Unsupported(_), "empty partition table");
 }
 
 #[test]

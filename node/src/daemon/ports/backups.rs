@@ -65,7 +65,8 @@ impl Probe for NodeBackups {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        Vec::from_iter(self.started.get().and_then(|backups| backups.pace.finding(SystemClock.now())))
+        let Some(backups) = self.started.get() else { return Vec::new() };
+        backups.pace.finding(SystemClock.now()).into_iter().chain(backups.files_finding().await).collect()
     }
 }
 
@@ -155,7 +156,7 @@ impl ports::Backups for NodeBackups {
         Ok(self.get().await?.directory(backup, query).await?)
     }
 
-    async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(u64, Upload), BackupsError> {
+    async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(Option<u64>, Upload), BackupsError> {
         Ok(self.get().await?.file(backup, query).await?)
     }
 

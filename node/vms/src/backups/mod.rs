@@ -58,7 +58,7 @@ use crate::{
 use parking_lot::Mutex;
 use std::{io, path::PathBuf, sync::Arc};
 use tokio::sync::watch;
-use waifud_backup::{AnyRepository, BackupError, Repositories};
+use waifud_backup::{AnyRepository, BackupError, Readers, Repositories};
 use waifud_common::causes::chain;
 use waifud_consensus::{Handle, ReadError, recover::epoch};
 use waifud_control::ports::{BackupsError, Observer};
@@ -149,6 +149,7 @@ pub struct Node {
 pub struct Backups {
     node: Node,
     targets: targets::Targets,
+    readers: Readers,
     /// Complete backups that the cluster has not recorded yet. After a restart, the daily comparison finds them.
     unrecorded: Mutex<Vec<Backup>>,
     /// Held while they are proposed, because each proposal adds an event.
@@ -169,6 +170,7 @@ impl Backups {
         Self {
             node,
             targets: Default::default(),
+            readers: Readers::default(),
             unrecorded: Mutex::default(),
             recording: Default::default(),
             booting: Default::default(),

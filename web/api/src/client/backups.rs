@@ -10,8 +10,8 @@ use super::{
 use crate::{
     backup::{
         Backup, BackupCopyQuery, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget,
-        BackupTargetQuery, BackupTargetSet, BackupsQuery, NotifyQuery, NotifySettings, PruneQuery, RecoverySheet,
-        RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
+        BackupTargetQuery, BackupTargetSet, BackupsQuery, FilesRestored, NotifyQuery, NotifySettings, PruneQuery,
+        RecoverySheet, RestoreFiles, RestoreQuery, Restored, UndoRestoreQuery, VerifyQuery,
     },
     paths,
     snapshot::{Expiring, ScheduleQuery, SchedulesQuery},
@@ -88,6 +88,12 @@ impl Client {
         let broken =
             move |error| ClientError::Unanswered(vec![Refusal { endpoint: endpoint.clone(), reason: plain(&error) }]);
         Ok(response.bytes_stream().map(move |chunk| chunk.map_err(&broken)))
+    }
+
+    /// Puts a file or directory of a backup into a guest. It is not repeated, because that would make a second copy.
+    pub async fn restore_files(&self, vm: &VmName, files: &RestoreFiles) -> Result<Answer<FilesRestored>, ClientError> {
+        let request = Request::get(paths::queried(&paths::vm(paths::VM_RESTORE_FILES, vm), files));
+        self.without_timeout(Request { method: Method::POST, repeatable: false, ..request }).await
     }
 
     pub async fn backup_targets(&self) -> Result<Answer<Vec<BackupTarget>>, ClientError> {

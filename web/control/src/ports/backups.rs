@@ -41,8 +41,8 @@ pub trait Backups: Send + Sync + fmt::Debug {
 
     async fn directory(&self, backup: &Backup, query: BackupFileQuery) -> Result<Vec<BackupEntry>, BackupsError>;
 
-    /// The size and the bytes of a file in a backup.
-    async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(u64, Upload), BackupsError>;
+    /// The size and the bytes of a file in a backup, or only the bytes of an archive.
+    async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(Option<u64>, Upload), BackupsError>;
 
     /// Checks the settings without sending anything.
     fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError>;

@@ -10,7 +10,7 @@ declare namespace Api {
   type Arch = ("x86_64" | "aarch64");
   type AuditEntry = { "actor": Actor; "at": Time; "command": string; "effects": Effect[]; "index": number; "person"?: string; "role": Role; "token"?: string };
   type Backup = { "added": number; "boot_test"?: BootTest; "booted_at"?: Time; "by_scope"?: boolean; "copy_of"?: string; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "outside_scope"?: boolean; "renamed"?: boolean; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
-  type BackupEntry = { "kind": string; "name": string; "size": number };
+  type BackupEntry = { "kind": string; "mode"?: string; "modified_at"?: Time; "name": string; "size": number };
   type BackupSchedule = { "at"?: string; "boot_test"?: string; "cluster"?: boolean; "copy_to"?: string; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "target"?: string; "verify_at"?: string; "vm"?: string };
   type BackupStatus = { "boot_test"?: BootTest; "booted_at"?: Time; "every"?: string; "failure"?: string; "left_out"?: string[]; "lost"?: string; "newest"?: Backup; "next_at"?: Time; "node"?: string; "passed_over"?: string; "state": string; "unreachable"?: string; "verified_at"?: Time; "vm"?: string };
   type BackupTarget = { "backups": number; "deleting": number; "freed"?: number; "location": string; "name": string; "problem"?: string; "pruned_at"?: Time; "pruning"?: string; "rate"?: number; "read_only"?: boolean; "sheet_confirmed": boolean; "unreachable"?: string };
@@ -51,6 +51,7 @@ declare namespace Api {
   type Fetching = { "done": number; "total": number };
   type FieldChange = { "field": string; "new"?: string; "old"?: string };
   type FieldError = { "field": string; "message": string };
+  type FilesRestored = { "path": string; "renamed": boolean };
   type Finding = { "acknowledged"?: boolean; "check": Check; "means"?: string; "remedy"?: string; "seen": string; "silent_node"?: string; "topic"?: string; "verdict": Verdict };
   type Firmware = ("bios" | "uefi");
   type Forward = { "addresses": ForwardAddress[]; "at"?: string; "cluster"?: boolean; "from"?: string[]; "id": string; "labels"?: Record<string, string>; "opening": string; "ports"?: string; "vm"?: string; "vms": ForwardVm[]; "warnings"?: string[] };

@@ -18,6 +18,7 @@ const NOT_CALLED = {
   "the plans and the cluster's advice already say this": ["GET /cluster/reboot", "GET /nodes/{name}/power"],
   "the side of waifuctl in a login that the panel approves": ["POST /sign-in/codes", "POST /sign-in/codes/poll"],
   "a browser has no SSH client; it has the console": ["POST /vms/{name}/shell"],
+  "the panel downloads files from backups; waifuctl puts them back": ["POST /vms/{name}/restore-files"],
   "adding the entry reports the same mistakes": ["GET /catalog/{name}/check"],
   "the panel shows the progress of each VM, so it sends their requests one by one": ["POST /batch"],
   "/objects does the same": [

@@ -5,6 +5,7 @@ pub(crate) mod boot_test;
 pub(crate) mod copy;
 pub(crate) mod findings;
 mod fit;
+pub(crate) mod put_back;
 pub(crate) mod restore;
 pub(crate) mod settings;
 pub(crate) mod undo;

@@ -1,8 +1,8 @@
-// Browsing the directories of a backup, and downloading single files.
+// Browsing the directories of a backup, and downloading files and directories.
 import { request } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { shortId } from "../../logic/backups.js";
-import { size } from "../../logic/format.js";
+import { moment, size } from "../../logic/format.js";
 import { ask } from "../../ui/dialog.js";
 import { download, save } from "../../ui/download.js";
 
@@ -10,11 +10,17 @@ const ENTRIES_MAX = 200;
 /** A smaller file passes through the page's memory, so that a refusal can be shown. The browser fetches larger ones. */
 const IN_MEMORY_MAX = 64 * 2 ** 20;
 
-/** @typedef {{backup: Api.Backup, disk: string, partition: string}} FileSystem */
+/** @typedef {{backup: Api.Backup, disk: string, partition?: string, volume?: string}} FileSystem */
 
-/** @param {FileSystem} system @param {"directory" | "file"} kind @param {string} path */
-const addressOf = ({ backup, disk, partition }, kind, path) =>
-  `/backups/${backup.id}/${kind}${query({ path, disk, partition })}`;
+/** @param {FileSystem} system @param {"directory" | "file"} kind @param {string} path @param {"true"} [archive] */
+const addressOf = ({ backup, ...place }, kind, path, archive) =>
+  `/backups/${backup.id}/${kind}${query({ path, ...place, archive })}`;
+
+/** @param {Api.BackupEntry} entry */
+function labelOf({ name, kind, size: bytes, mode, modified_at }) {
+  const facts = [kind === "file" ? size(bytes) : kind, mode, modified_at && moment(modified_at, Date.now())];
+  return kind === "directory" ? `${name}/` : `${name} (${facts.filter(Boolean).join(", ")})`;
+}
 
 /** @param {FileSystem} system @param {string} path @param {Api.BackupEntry} entry */
 async function downloadFile(system, path, entry) {
@@ -35,10 +41,10 @@ async function showDirectory(system, path) {
   /** @param {Api.BackupEntry} entry @param {string} filter @returns {Action} */
   function open(entry, filter) {
     const inside = `/${[...parts, entry.name].join("/")}`;
-    if (entry.kind === "directory") return { label: `${entry.name}/`, run: () => showDirectory(system, inside) };
+    if (entry.kind === "directory") return { label: labelOf(entry), run: () => showDirectory(system, inside) };
     return {
-      label: `${entry.name} (${entry.kind === "file" ? size(entry.size) : entry.kind})`,
-      reason: entry.kind === "file" ? "" : "Only regular files can be downloaded.",
+      label: labelOf(entry),
+      reason: entry.kind === "file" ? "" : "Only regular files can be downloaded alone.",
       // A menu closes after its entry has run.
       run: () => downloadFile(system, inside, entry).then(() => show(filter)),
     };
@@ -60,6 +66,10 @@ async function showDirectory(system, path) {
     ask({
       title: `/${parts.join("/")} in ${shortId(system.backup)}`,
       text: matching.length ? hint : "There are no entries.",
+      action: {
+        label: "Download this directory as .tar",
+        run: () => download(`${parts.at(-1) ?? "files"}.tar`, `/api/v1${addressOf(system, "file", path, "true")}`),
+      },
       menu: () => (parts.length ? [parent, ...actions] : actions),
       cancel: "Close",
       ...(entries.length > ENTRIES_MAX ? search : {}),
@@ -72,17 +82,18 @@ async function showDirectory(system, path) {
 export function askToBrowse(backup) {
   ask({
     title: `Files in the backup ${shortId(backup)}`,
+    text: "With a file system other than ext4, the first directory takes some seconds.",
     fields: [
       { name: "path", label: "Directory", value: "/", required: true },
       { name: "disk", label: "Data disk", hint: "Optional. By default the root disk is opened." },
       {
-        name: "partition",
-        kind: "number",
-        label: "Partition",
-        hint: "Optional. By default it is the one that has /etc, or the only readable one.",
+        name: "volume",
+        label: "Partition or volume",
+        hint: "Optional: a number, a logical volume such as rl/home, or a subvolume such as 3/home. By default it is the one with /etc or /Windows.",
       },
     ],
     submit: "Open",
-    run: ({ path, disk, partition }) => showDirectory({ backup, disk, partition }, path),
+    run: ({ path, disk, volume }) =>
+      showDirectory({ backup, disk, ...(/^\d+$/.test(volume) ? { partition: volume } : { volume }) }, path),
   });
 }

@@ -139,10 +139,16 @@ export const backupSteps = {
     await button(page, "Clear finished").click();
 
     await button(page, "Files in c3c3c3c3").click();
-    await submit(page, "Open", { Directory: "/etc" });
+    await submit(page, "Open", { Directory: "/etc", "Partition or volume": "rl/root" });
     await button(dialog(page), "nginx & co/").click();
     await sees(dialog(page), "/etc/nginx & co in c3c3c3c3");
-    assert.deepEqual(await downloadedBy(page, "hostname (11 B)"), ["hostname", "shop-web-1\n"]);
+    assert.deepEqual(await downloadedBy(page, "hostname (11 B, 0644, 6 May 2024)"), ["hostname", "shop-web-1\n"]);
+    const [archive] = await Promise.all([
+      page.waitForEvent("download"),
+      button(dialog(page), "Download this directory as .tar").click(),
+    ]);
+    assert.equal(archive.suggestedFilename(), "nginx & co.tar");
+    assert.match(archive.url(), /\/file\?path=%2Fetc%2Fnginx.*co&volume=rl%2Froot&archive=true$/);
     await closeDialog(page);
 
     await button(page, "Delete c3c3c3c3").click();

@@ -51,7 +51,7 @@ export function inventBackups(vms, ago) {
     "/backups": [backup(0x99, "old-wiki", 40 * DAY, { former: true }), ...ofShop, ofCluster],
     "/backups?vm=shop-web-1": ofShop,
     "/backups/*/directory": [
-      { name: "hostname", kind: "file", size: 11 },
+      { name: "hostname", kind: "file", size: 11, mode: "0644", modified_at: "2024-05-06T12:00:00.000Z" },
       { name: "localtime", kind: "link", size: 27 },
       { name: "nginx & co", kind: "directory", size: 4096 },
     ],
