@@ -4,8 +4,8 @@ use crate::{
     commands::{
         self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, device, doctor,
         edit, events, exec, export, failover, file, history, import, inventory, list, login, logs, migrate, net, node,
-        notify, panel, pool, power, release, replicate, run, shell, show, snapshot, ssh, task, template, token, top,
-        undelete, vnc, wait,
+        notify, panel, pool, power, release, replicate, run, safety, shell, show, snapshot, ssh, task, template, token,
+        top, undelete, vnc, wait,
     },
     complete, grammar,
     options::Global,
@@ -77,6 +77,8 @@ pub(crate) enum Command {
     Copy(copy::Args),
     /// Move VMs to other nodes, with their disks; running ones keep running
     Migrate(migrate::Args),
+    /// Show what each VM would lose with its node; set rules for replicas, failover and backups
+    Safety(safety::Args),
     /// Keep a fresh copy of VMs' disks on another node
     Replicate(replicate::Args),
     /// Start VMs from their replicas or from Ceph, when their node is lost or as a drill

@@ -5,8 +5,8 @@ use crate::{
     commands::{
         Selection, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, device,
         doctor, edit, events, exec, export, failover, file, history, import, inventory, list, local, login, logs,
-        migrate, net, node, notify, panel, pool, power, release, replicate, run, shell, show, snapshot, ssh, task,
-        template, token, top, undelete, vnc, wait,
+        migrate, net, node, notify, panel, pool, power, release, replicate, run, safety, shell, show, snapshot, ssh,
+        task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::{self, Failure},
@@ -60,6 +60,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal, shared: Option<&Context>) 
         Command::Notify(command) => notify::run(context()?, command).await,
         Command::Top(args) => top::run(context()?, &args).await,
         Command::Copy(args) => copy::run(context()?, args).await,
+        Command::Safety(args) => safety::run(context()?, args).await,
         Command::Replicate(args) => replicate::run(context()?, args).await,
         Command::Failover(args) => failover::run(context()?, args).await,
         Command::Migrate(args) => migrate::run(context()?, args).await,

@@ -16,7 +16,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
-    ("Backups and replicas", &["backup", "replicate", "failover", "adopt"]),
+    ("Backups and replicas", &["safety", "backup", "replicate", "failover", "adopt"]),
     ("Configuration as files", &["apply", "export", "inventory"]),
     ("Cluster", &["template", "task", "node", "pool", "device", "net", "cluster", "token", "panel"]),
     ("Events and diagnosis", &["top", "events", "history", "audit", "doctor", "notify"]),

@@ -17,7 +17,7 @@ libvirt=node/hypervisor/src/libvirt
 pool_contract=("$volumes"/tests/{crashes,fixture,owners,suite}.rs tests/lab/pools.sh)
 
 # These keep all cores busy, so only one of them runs at a time.
-parallel=(sample daemons guests moving leases ceph tofu incidents)
+parallel=(sample daemons guests moving leases healing ceph tofu incidents)
 
 # What test.sh does before the suites.
 install() { tests/lab/install.sh --for test; }
@@ -50,7 +50,7 @@ moving_tests=(further:: growth:: moves:: move_faults:: replicas:: reboots::)
 
 suite guests always 20
 guests() {
-	local others=(life:: boot_tests:: leases:: ceph:: datasources:: panel:: windows:: "${moving_tests[@]}")
+	local others=(life:: boot_tests:: leases:: healing:: ceph:: datasources:: panel:: windows:: "${moving_tests[@]}")
 	with_guests "${others[@]/#/--skip=}"
 }
 
@@ -76,6 +76,9 @@ boot_tests() { with_guests boot_tests::; }
 
 suite leases slow 15 node/vms/src/leases node/net/src/lease.rs tests/tests/guests/leases.rs
 leases() { with_guests leases::; }
+
+suite healing slow 10 web/control/src/safety/{heal,need,place}.rs tests/tests/guests/healing.rs
+healing() { with_guests healing::; }
 
 suite zfs slow 35 $volumes/{'zfs*',pools/covers.rs} $volumes/tests/{moves,replicas,zfs}.rs "${pool_contract[@]}" tests/lab/zfs/prepare.sh
 zfs() { tests/lab/pools.sh zfs --quick; }

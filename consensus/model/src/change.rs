@@ -4,6 +4,7 @@
 use crate::{
     cloud_init::Datasource,
     expiry::Expiry,
+    failover::FailoverPolicy,
     hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus, Firmware, features},
     host::DEVICES_MAX,
     import::NEEDS_A_POOL,
@@ -133,6 +134,11 @@ impl VmChange {
         }
         spec.labels = self.labels.applied(&spec.labels)?;
         crate::vm_setting_names! { (set_plain) { self, spec } general }
+        (spec.failover, spec.max_loss) = (vm.spec.failover, vm.spec.max_loss);
+        self.failover.into_iter().for_each(|wanted| spec.set_failover(wanted));
+        self.max_loss.into_iter().for_each(|wanted| spec.set_max_loss(wanted));
+        // A VM that a person has kept does not become a job again with its next expiry.
+        spec.origins.is_job &= self.expiry != Patch::Clear && (self.expiry.is_keep() || vm.expiry.is_some());
         let hardware = &mut spec.hardware;
         crate::vm_setting_names! { (set_plain) { self, hardware } hardware }
         hardware.memory_max = self.memory_max.applied(hardware.memory_max);
@@ -173,7 +179,8 @@ impl VmChange {
     /// The feature level that the change needs because of the settings that it contains.
     pub fn level(&self) -> u32 {
         let names = crate::vm_setting_names! { (plain_names) { self } all };
-        names.into_iter().flatten().filter_map(settings::find).map(|setting| setting.since).fold(level::BASE, u32::max)
+        let least = if self.failover == Some(FailoverPolicy::ByRules) { level::FIFTH } else { level::BASE };
+        names.into_iter().flatten().filter_map(settings::find).map(|setting| setting.since).fold(least, u32::max)
     }
 
     fn disk(&self, spec: &mut VmSpec, vm: &Vm, name: &DiskName, size: Option<ByteSize>) -> Result<(), Reject> {

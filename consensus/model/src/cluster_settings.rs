@@ -1,6 +1,14 @@
 //! What an administrator sets for the whole cluster, or for one node.
 
-use crate::{firewall::StorageAccess, forward::Forward, hardware::TimeZone, ids::ForwardId, level, size::ByteSize};
+use crate::{
+    firewall::StorageAccess,
+    forward::Forward,
+    hardware::TimeZone,
+    ids::ForwardId,
+    level,
+    safety::{HEAL_AFTER, SafetyRule},
+    size::ByteSize,
+};
 use serde::{Deserialize, Serialize};
 
 pub const DISK_FACTOR_MAX: u32 = 100;
@@ -17,9 +25,20 @@ pub struct ClusterSettings {
     /// The forwards that admitted everyone to a closed VM when the feature level rose to 5. They keep their clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open_forwards: Vec<ForwardId>,
+    /// Sorted by their labels. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub safety_rules: Vec<SafetyRule>,
+    /// Seconds, in place of [`HEAL_AFTER`]. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heal_after: Option<u32>,
 }
 
 impl ClusterSettings {
+    /// The seconds for which a replica's node must be lost before another node gets the replica.
+    pub fn heal_after(&self) -> u32 {
+        self.heal_after.unwrap_or(HEAL_AFTER)
+    }
+
     /// Whether a forward's clients from outside get into a closed VM without a rule.
     pub fn passes_rules(&self, forward: &Forward, level: u32) -> bool {
         !forward.from.is_empty()
@@ -60,6 +79,9 @@ pub struct SettingsChange {
     pub time_zone: Option<TimeZone>,
     pub running_only: Option<bool>,
     pub disk: Option<u32>,
+    /// Only for the cluster. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heal_after: Option<u32>,
 }
 
 impl SettingsChange {

@@ -21,6 +21,7 @@ use crate::{
     migration::MigrationCommand,
     name::{NodeName, PeerName, TemplateName, VmName},
     node::{Capacity, Node, Platform},
+    safety::SafetyCommand,
     sso::SsoCommand,
     storage::StorageCommand,
     template::{TemplateCommand, TemplateVersion, VersionChange},
@@ -283,6 +284,7 @@ pub enum Command {
         expiry: Expiry,
     },
     Sso(SsoCommand),
+    Safety(SafetyCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,18 +32,24 @@ pub enum FailoverPolicy {
     #[default]
     Manual,
     Automatic,
+    /// Only in requests: the VM has no setting of its own, and follows the [safety rules](crate::safety). Since feature level 5.
+    ByRules,
 }
 
 impl FailoverPolicy {
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_manual(&self) -> bool {
-        matches!(self, Self::Manual)
+        !matches!(self, Self::Automatic)
     }
 }
 
 impl fmt::Display for FailoverPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(if self.is_manual() { "manual" } else { "automatic" })
+        f.pad(match self {
+            Self::Manual => "manual",
+            Self::Automatic => "automatic",
+            Self::ByRules => "default",
+        })
     }
 }
 
@@ -51,10 +57,10 @@ impl FromStr for FailoverPolicy {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        [Self::Manual, Self::Automatic]
+        [Self::Manual, Self::Automatic, Self::ByRules]
             .into_iter()
             .find(|one| one.to_string() == text)
-            .ok_or("give manual or automatic")
+            .ok_or("give manual, automatic or default")
     }
 }
 

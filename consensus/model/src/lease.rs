@@ -37,7 +37,7 @@ pub enum Standing {
 }
 
 impl Lease {
-    /// Why the VM is not protected.
+    /// Why the VM would not fail over by itself.
     pub fn why_ended(&self) -> Option<&str> {
         match &self.standing {
             Standing::Held => None,
@@ -72,7 +72,7 @@ pub enum LeaseCommand {
 }
 
 impl Replica {
-    /// Why its VM is not protected while its node is away.
+    /// Why its VM has no lease while its node is away.
     pub fn does_not_answer(&self) -> String {
         format!("{}, which has its replica, does not answer", self.name)
     }

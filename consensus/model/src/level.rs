@@ -45,11 +45,12 @@ impl Command {
             Self::Storage(command) => of_storage_command(command),
             Self::Backup(command) => of_backup_command(command),
             Self::Migration(command) => of_migration_command(command),
-            Self::Rule(RuleCommand::OpenStorage(_) | RuleCommand::CloseStorage(_)) => FIFTH,
+            Self::Rule(RuleCommand::OpenStorage(_) | RuleCommand::CloseStorage(_)) | Self::Safety(_) => FIFTH,
+            Self::Host(HostCommand::Configure(_, change)) => fifth_if(change.heal_after.is_some()),
             Self::Rule(RuleCommand::Add(_) | RuleCommand::Delete(_))
             | Self::Sso(SsoCommand::SetProvider(_) | SsoCommand::Unmap(_) | SsoCommand::SignIn(_))
             | Self::Forward(ForwardCommand::Add { .. } | ForwardCommand::Delete(_))
-            | Self::Host(HostCommand::Report(..) | HostCommand::Configure(..))
+            | Self::Host(HostCommand::Report(..))
             | Self::Host(HostCommand::AddDevice(..) | HostCommand::RemoveDevice(..))
             | Self::InitCluster(_)
             | Self::RaiseFeatureLevel(_)

@@ -53,6 +53,7 @@ pub mod placement;
 pub mod reboot;
 pub mod reject;
 pub mod replica;
+pub mod safety;
 pub mod scope;
 pub mod settings;
 pub mod side_files;

@@ -44,6 +44,12 @@ pub struct Moves {
     /// The replica that replaces the present one when it is complete. Nothing fails over to it. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_replica: Option<Replica>,
+    /// Whether the owner has chosen the next replica, because the present one was lost. Since feature level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_healing: bool,
+    /// Why it cannot get all that is [wanted](crate::safety::Wanted). Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmet: Option<String>,
 }
 
 impl Moves {

@@ -1,7 +1,7 @@
 //! Scopes of API tokens: a token can be limited to VMs with certain labels. Also says which object each command is
 //! about.
 
-use crate::{backup::Backup, command::Command, ids::VmId, labels::Labels, vm::Vm};
+use crate::{backup::Backup, command::Command, ids::VmId, labels::Labels, safety::SafetyCommand, vm::Vm};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -75,6 +75,7 @@ impl Command {
             | Self::OpenConsole { vm, .. } => Target::Vm(*vm),
             Self::Storage(command) => command.vm().map_or(Target::Other, Target::Vm),
             Self::Migration(command) => command.vm().map_or(Target::Other, Target::Vm),
+            Self::Safety(SafetyCommand::ResetReplica { vm, .. }) => Target::Vm(*vm),
             Self::SetCloudInit(set) => Target::Vm(set.vm),
             Self::InitCluster(_)
             | Self::AddNode(_)
@@ -93,6 +94,7 @@ impl Command {
             | Self::Forward(_)
             | Self::Rule(_)
             | Self::Sso(_)
+            | Self::Safety(SafetyCommand::SetRule(_) | SafetyCommand::DeleteRule(_) | SafetyCommand::Follow(_))
             | Self::SetNodeLabels { .. }
             | Self::SetCloudDefaults(_)
             | Self::AddNetPeer { .. }

@@ -74,6 +74,9 @@ pub struct PoolReading {
     pub size: ByteSize,
     /// What can still be written.
     pub free: ByteSize,
+    /// The part of that which new disks leave free. Nodes of 0.4 do not report it.
+    #[serde(default)]
+    pub reserve: ByteSize,
     /// It is a directory that another node or pool uses too, so it takes no new disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,

@@ -23,11 +23,12 @@ pub fn span_in(text: &str) -> Option<Duration> {
 }
 
 /// Reads a span of whole seconds.
-pub(crate) fn seconds_in(text: &str) -> Option<u32> {
+pub fn seconds_in(text: &str) -> Option<u32> {
     span_in(text).filter(|span| span.subsec_nanos() == 0)?.as_secs().try_into().ok()
 }
 
-pub(crate) fn with_unit(seconds: u32) -> String {
+/// Writes seconds in the largest unit that divides them: `90s`, `2m`.
+pub fn with_unit(seconds: u32) -> String {
     let (unit, length) = UNITS.into_iter().find(|(_, length)| seconds.is_multiple_of(*length)).unwrap_or(("s", 1));
     format!("{}{unit}", seconds / length)
 }

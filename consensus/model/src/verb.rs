@@ -67,6 +67,7 @@ impl Command {
             Self::Storage(StorageCommand::Record { event: StorageEvent::Notice(_), .. }) => "report_storage",
             Self::Backup(command) => command.verb(),
             Self::Migration(command) => command.verb(),
+            Self::Safety(command) => command.verb(),
             Self::Host(HostCommand::Report(..)) => "report_host",
             Self::Host(HostCommand::AddDevice(..)) => "add_device",
             Self::Host(HostCommand::RemoveDevice(..)) => "remove_device",

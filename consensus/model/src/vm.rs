@@ -10,6 +10,7 @@ use crate::{
     labels::Labels,
     migration::Moves,
     name::{PoolName, TemplateName, VmName},
+    safety::Origins,
     size::ByteSize,
     storage::DiskHistory,
     time::Timestamp,
@@ -160,6 +161,9 @@ crate::vm_struct! {
         stored(upkeep)
         {
             pub hardware: Hardware,
+            /// Since feature level 5.
+            #[serde(default, skip_serializing_if = "Origins::is_empty")]
+            pub origins: Origins,
         }
     }
 }
@@ -172,6 +176,7 @@ impl VmSpec {
                 cloud_init: CloudInit::default(),
                 labels: Labels::default(),
                 hardware: Hardware::default(),
+                origins: Origins::default(),
             } default general
         }
     }

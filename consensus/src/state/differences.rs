@@ -15,6 +15,13 @@ pub(super) fn diff(old: &VmSpec, new: &VmSpec) -> Changes {
         Value::Named(read) => changes.named(setting.name, &read(old), &read(new)),
         Value::CloudInit => changes,
     });
+    // A new value says enough.
+    let origins = [
+        ("origin_of_failover", old.failover == new.failover, old.origins.failover, new.origins.failover),
+        ("origin_of_max_loss", old.max_loss == new.max_loss, old.origins.max_loss, new.origins.max_loss),
+    ];
+    let origins = origins.into_iter().filter(|(_, has_same_value, ..)| *has_same_value);
+    let changes = origins.fold(changes, |changes, (field, _, old, new)| changes.diff(field, &old, &new));
     // This is no setting: only an upgrade of the hardware changes it.
     let is_split = old.hardware.one_socket && !new.hardware.one_socket;
     if is_split { changes.diff("sockets", &"one", &"one for each CPU") } else { changes }

@@ -24,6 +24,7 @@ use waifud_model::{
     name::TemplateName,
     reject::Reject,
     replica::Replica,
+    safety::{Follow, SafetyCommand, Wanted},
     scope::Scope,
     sso::{Sso, SsoCommand},
     storage::{DiskSet, StorageCommand},
@@ -123,6 +124,7 @@ impl View<'_> {
             }
             Command::Rule(RuleCommand::OpenStorage(all)) => Permissions::of(view, caller, self.log_time()?)
                 .and_then(|caller| rules::firewall::may_open(view, &caller, all)),
+            Command::Safety(SafetyCommand::SetRule(rule)) => rules::safety::may_set(view, rule),
             Command::Backup(command) => return self.try_backup_settings(command),
             _ => Ok(()),
         })
@@ -272,6 +274,17 @@ impl View<'_> {
 
     pub fn try_replicate(&self, id: VmId, replica: Option<&Replica>) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::replicas::may_set(*self, id, replica, None).map(drop))
+    }
+
+    /// A VM after it has followed what is wanted, still at its old generation.
+    pub fn try_follow(
+        &self,
+        vm: &Vm,
+        wanted: Wanted,
+        follow: &Follow,
+        now: Timestamp,
+    ) -> Result<Result<Vm, Reject>, ReadError> {
+        answer(rules::safety::followed(*self, vm, wanted, follow, now))
     }
 
     pub fn try_delete(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {

@@ -64,6 +64,7 @@ fn name(command: &Command) -> &'static str {
         Command::Forward(_) => "Forward",
         Command::Rule(_) => "Rule",
         Command::Sso(_) => "Sso",
+        Command::Safety(_) => unreachable!("safety.rs has the bytes of these"),
         Command::ExpireVm { .. } => "ExpireVm",
         Command::DeleteTemplate { .. } => "DeleteTemplate",
         Command::ReportVmEvents(_) => "ReportVmEvents",

@@ -32,6 +32,7 @@ mod reference;
 mod replicas;
 mod restores;
 mod rules;
+mod safety;
 mod scenario;
 mod scope;
 mod sessions;

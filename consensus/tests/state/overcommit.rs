@@ -13,7 +13,10 @@ use waifud_model::{
 };
 
 fn configure(node: Option<u8>, running_only: Option<bool>, disk: Option<u32>) -> Command {
-    Command::Host(HostCommand::Configure(node.map(node_id), SettingsChange { time_zone: None, running_only, disk }))
+    Command::Host(HostCommand::Configure(
+        node.map(node_id),
+        SettingsChange { time_zone: None, running_only, disk, heal_after: None },
+    ))
 }
 
 fn zone(name: &str) -> Command {

@@ -4,20 +4,21 @@
 //! size are shown, because they often contain secrets.
 
 use super::expiry::{self, Verdict};
-use crate::{time::parse_every, views::replica::interval};
+mod safety;
+
+pub(crate) use safety::{ReplicaChange, after_replica, names_default, replica};
+
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Display};
 use waifud_api::{
     cloud_init::CloudInit,
     document::{Size, VmDocument},
-    replica::ReplicateQuery,
     template::TemplateSelector,
     user_data::{UserDataIn, UserDataInfo},
     vm::{TemplateRef, Vm, VmCreate},
     vm_change::{Loss, VmUpdate},
 };
 use waifud_model::{
-    failover::FailoverPolicy,
     labels::{LabelPatch, Labels},
     name::{DiskName, TemplateName},
     observed::VmState,
@@ -56,8 +57,9 @@ pub(crate) struct Difference {
     pub(crate) update: VmUpdate,
     /// Whether the cloud-init data, or the way it is served, differs.
     pub(crate) cloud_init: bool,
-    /// Whether to set or delete the replica.
-    pub(crate) replica: Option<Option<ReplicateQuery>>,
+    pub(crate) replica: Option<ReplicaChange>,
+    /// Whether that may delete one.
+    pub(crate) loses_replica: bool,
     /// Whether to start or stop the VM.
     pub(crate) running: Option<bool>,
     /// Disks that would be deleted.
@@ -71,8 +73,14 @@ pub(crate) struct Difference {
 }
 
 pub(crate) fn compare(document: &VmDocument, vm: &Vm) -> Difference {
+    compare_in(document, vm, false)
+}
+
+/// With `records_off`, the cluster tells a failover or a replica that is switched off from the default, as it does from feature
+/// level 5 on.
+pub(crate) fn compare_in(document: &VmDocument, vm: &Vm, records_off: bool) -> Difference {
     let runs = matches!(vm.status.state, VmState::Running | VmState::Paused);
-    let mut found = Finder { difference: Difference::default(), runs };
+    let mut found = Finder { difference: Difference::default(), runs, records_off };
     if vm.phase == Phase::Deleting {
         found.difference.cannot.push("it is being deleted; apply again when it is gone".to_owned());
         return found.difference;
@@ -88,23 +96,6 @@ pub(crate) fn compare(document: &VmDocument, vm: &Vm) -> Difference {
     found.difference
 }
 
-/// Takes an automatic failover out of a request if it needs the replica that the same document asks for. Returns the change that
-/// sets it afterwards.
-pub(crate) fn after_replica(document: &VmDocument, failover: &mut Option<FailoverPolicy>) -> Option<VmUpdate> {
-    let failover = failover.take_if(|policy| !policy.is_manual() && matches!(document.replica_every, Some(Some(_))))?;
-    Some(VmUpdate { failover: Some(failover), ..VmUpdate::default() })
-}
-
-/// The request for the replica that a document asks for, or why that is invalid.
-pub(crate) fn replica(document: &VmDocument) -> Result<Option<ReplicateQuery>, String> {
-    let Some(Some(every)) = &document.replica_every else {
-        let alone = document.replica_node.is_some() && document.replica_every.is_none();
-        return if alone { Err("replica_node: it needs replica_every, such as 1m".to_owned()) } else { Ok(None) };
-    };
-    let every = Some(parse_every(every).map_err(|why| format!("replica_every: {why}"))?);
-    Ok(Some(ReplicateQuery { to: document.replica_node.clone(), every, ..ReplicateQuery::default() }))
-}
-
 /// Records the plain settings that differ.
 macro_rules! compare_plain {
     ({ $finder:expr, $document:expr, $have:expr } $($name:ident)*) => {
@@ -116,6 +107,7 @@ macro_rules! compare_plain {
 struct Finder {
     difference: Difference,
     runs: bool,
+    records_off: bool,
 }
 
 impl Finder {
@@ -166,21 +158,6 @@ impl Finder {
                 self.field("expires", shown(vm.expires_at), shown(at));
                 self.difference.update.expires = Some(change);
             }
-        }
-    }
-
-    fn replica(&mut self, document: &VmDocument, vm: &Vm) {
-        let have = vm.status.replica.as_ref();
-        let mut wanted = match replica(document) {
-            Ok(wanted) => wanted,
-            Err(why) => return self.difference.cannot.push(why),
-        };
-        let (old, new) = (have.map(|have| have.every), wanted.as_ref().and_then(|wanted| wanted.every));
-        // A move or a failover turns the direction round, and the file must still apply.
-        wanted.iter_mut().for_each(|wanted| drop(wanted.to.take_if(|to| have.is_some() || *to == vm.node)));
-        if document.replica_every.is_some() && old != new {
-            self.field("replica_every", old.map(interval), new.map(interval));
-            self.difference.replica = Some(wanted);
         }
     }
 
@@ -275,6 +252,7 @@ impl Finder {
             fields.into_iter().for_each(|found| self.field(found.field, found.old, found.new));
             self.difference.update.labels = patch;
         }
+        let vm = self.as_set(document, vm);
         vm_setting_names! { (compare_plain) { self, document, vm } upkeep }
         vm_setting_names! { (compare_plain) { self, document, vm } restart }
     }

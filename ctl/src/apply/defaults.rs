@@ -1,7 +1,7 @@
 //! The defaults to which `apply --exact` and the provider return the missing fields of a VM. Pure.
 
 use serde_json::{Value, json};
-use waifud_api::{document::VmDocument, object::Fields, setting::VmSetting, vm::Vm};
+use waifud_api::{document::VmDocument, object::Fields, safety::DEFAULT, setting::VmSetting, vm::Vm};
 use waifud_model::{cloud_init::Imds, vm::Desired};
 
 /// The settings that are never reset. The cluster chooses most of them for a new VM, and a guest may not boot or be reached with
@@ -38,7 +38,8 @@ pub fn of_vm(vm: &Vm) -> Fields {
         ("bridges", json!([])),
         ("ssh_keys", json!([])),
         ("imds", json!(Imds::default())),
-        ("replica_every", Value::Null),
+        ("replica_every", json!(DEFAULT)),
+        ("failover", json!(DEFAULT)),
         ("expires", json!("never")),
     ];
     defaults.extend(others.map(|(name, default)| (name.to_owned(), default)));

@@ -5,7 +5,7 @@
 //! generation that it expects.
 
 use super::{
-    compare::{Difference, Field, after_replica, compare},
+    compare::{Difference, Field, ReplicaChange, after_replica, compare},
     plan::Action,
     read::WantedVm,
     templates,
@@ -27,6 +27,7 @@ use waifud_api::{
 use waifud_model::{
     digest::Blake3,
     hardware::{CardModel, DiskBus, Firmware, GuestOs, TimeZone},
+    name::VmName,
     vm::Desired,
 };
 
@@ -112,6 +113,10 @@ pub(crate) async fn complete(
     let is_held = is_held(wanted, request);
     let starts = request.start;
     let mut difference = compare(&wanted.document, &vm);
+    // No request can switch the replica off.
+    if wanted.document.replica_every == Some(None) {
+        difference.replica = Some(ReplicaChange::Off);
+    }
     // The request had it. Clocks that differ could make it look shorter.
     difference.update.expires = None;
     if difference.update.firmware == Some(Firmware::Bios) && vm.hardware.secure_boot {
@@ -128,9 +133,7 @@ pub(crate) async fn complete(
         }
         return changed;
     }
-    if let Some(Some(query)) = difference.replica {
-        context.value(wait::accepted(context.client.replicate_vm(&vm.name, &query)).await?);
-    }
+    change_replica(context, &vm.name, difference.replica.as_ref()).await?;
     let vm = match after_replica(&wanted.document, &mut difference.update.failover) {
         Some(later) => update(context, &vm, &later).await?,
         None => vm,
@@ -169,11 +172,7 @@ async fn change(
         let saved = wait::accepted(saved).await.map_err(|failure| wanted.sources.name_files(failure))?;
         vm.generation = context.value(saved).generation;
     }
-    match &difference.replica {
-        Some(Some(query)) => drop(wait::accepted(context.client.replicate_vm(&name, query)).await?),
-        Some(None) => drop(wait::accepted(context.client.delete_replica(&name)).await?),
-        None => {}
-    }
+    change_replica(context, &name, difference.replica.as_ref()).await?;
     if let Some(later) = later {
         vm = update(context, &vm, &later).await?;
     }
@@ -192,6 +191,16 @@ async fn change(
         None => Goal::Settled,
     };
     Ok(Some((vm, goal)))
+}
+
+async fn change_replica(context: &Context, name: &VmName, change: Option<&ReplicaChange>) -> Result<(), Failure> {
+    context.value(match change {
+        Some(ReplicaChange::Set(query)) => wait::accepted(context.client.replicate_vm(name, query)).await?,
+        Some(ReplicaChange::Off) => wait::accepted(context.client.delete_replica(name)).await?,
+        Some(ReplicaChange::Reset) => wait::accepted(context.client.reset_replica(name)).await?,
+        None => return Ok(()),
+    });
+    Ok(())
 }
 
 pub(super) async fn update(context: &Context, vm: &Vm, update: &VmUpdate) -> Result<Vm, Failure> {

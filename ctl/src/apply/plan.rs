@@ -258,9 +258,9 @@ impl Action {
         match self {
             Self::Delete { vm } => Some(format!("{object} on {} with its disks", vm.node)),
             _ if self.effect() == Effect::Delete => Some(object.to_string()),
-            Self::Change { difference, .. } if !difference.lost.is_empty() || difference.replica == Some(None) => {
+            Self::Change { difference, .. } if !difference.lost.is_empty() || difference.loses_replica => {
                 let mut disks: Vec<_> = difference.lost.iter().map(|(name, size)| format!("{name} ({size})")).collect();
-                disks.extend((difference.replica == Some(None)).then(|| "the replica".to_owned()));
+                disks.extend(difference.loses_replica.then(|| "the replica".to_owned()));
                 Some(format!("{} of {object}", disks.join(", ")))
             }
             _ => None,

@@ -69,13 +69,19 @@ impl Options {
 #[derive(Debug, Default)]
 struct Coming {
     templates: BTreeSet<TemplateName>,
-    /// Whether the cluster, a node or a device changes.
+    /// Whether the cluster, a node, a device or a safety rule changes.
     hosts: bool,
     /// The new VMs, each with its [`Self::turn`].
     vms: BTreeMap<VmName, usize>,
+    feature_level: tokio::sync::OnceCell<u32>,
 }
 
 impl Coming {
+    async fn records_off(&self, context: &Context) -> Result<bool, ClientError> {
+        let ask = async || context.client.cluster().await.map(|cluster| cluster.value.feature_level);
+        Ok(*self.feature_level.get_or_try_init(ask).await? >= waifud_model::level::FIFTH)
+    }
+
     /// 0, unless a VM starts after new ones. Those are created first, because a token with a scope can name no others.
     fn turn(&self, document: &VmDocument) -> usize {
         let awaited = document.start_after.iter().flat_map(|names| names.iter());
@@ -193,7 +199,8 @@ async fn plan_vms(
 ) -> Result<Coming, Failure> {
     let mut coming = Coming::default();
     for Step { object, action, .. } in &plan.steps {
-        coming.hosts |= matches!(action, Action::Setting(_)) && ["cluster", "node", "device"].contains(&object.kind);
+        coming.hosts |=
+            matches!(action, Action::Setting(_)) && ["cluster", "node", "device", "safety_rule"].contains(&object.kind);
         if let Action::AddVersion { wanted, .. } = action {
             coming.templates.insert(wanted.name.clone());
         }
@@ -338,7 +345,8 @@ async fn drop_absent_pools(context: &Context, document: &mut VmDocument, vm: &Vm
 async fn change(context: &Context, mut wanted: WantedVm, vm: Vm, coming: &Coming) -> Result<Step, Failure> {
     let object = Object::vm(&vm.name);
     let mut notes = drop_absent_pools(context, &mut wanted.document, &vm).await?;
-    let mut difference = compare::compare(&wanted.document, &vm);
+    let records_off = compare::names_default(&wanted.document, &vm) && coming.records_off(context).await?;
+    let mut difference = compare::compare_in(&wanted.document, &vm, records_off);
     notes.append(&mut difference.notes);
     if !difference.cannot.is_empty() {
         let (fields, why) = (difference.fields, difference.cannot);
@@ -366,7 +374,7 @@ async fn change(context: &Context, mut wanted: WantedVm, vm: Vm, coming: &Coming
             Err(error) => return refused(object, &wanted, difference, error),
         }
     }
-    if let Some(Some(query)) = difference.replica.clone()
+    if let Some(compare::ReplicaChange::Set(query)) = difference.replica.clone()
         && let Err(error) = context.client.replicate_vm(&vm.name, &ReplicateQuery { dry_run: true, ..query }).await
     {
         return refused(object, &wanted, difference, error);

@@ -4,11 +4,13 @@ mod choice;
 mod files;
 mod proof;
 mod restore;
-mod schedule;
 mod target;
 mod unpack;
 
-use super::selection::{Selection, VmWord, labelled};
+use super::{
+    backup_schedule as schedule,
+    selection::{Selection, VmWord, labelled},
+};
 use crate::{
     complete, confirm,
     context::Context,

@@ -31,6 +31,9 @@ pub(crate) enum Command {
         /// The zone of schedules with --at [default: that of the first node]
         #[arg(long, value_name = "ZONE")]
         time_zone: Option<waifud_model::hardware::TimeZone>,
+        /// How long a replica's node must be lost before another node gets the replica: 30s to 30d; 10m at first
+        #[arg(long, value_name = "TIME", value_parser = super::settings::seconds)]
+        heal_after: Option<u32>,
         #[command(flatten)]
         room: super::settings::Args,
     },
@@ -129,7 +132,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let problems = attention::lines(context, &vms).await;
             context.out.page(&found, &members, |style| status(&found, &problems, style))
         }
-        Command::Set { time_zone, room } => super::settings::of_cluster(context, time_zone, room).await,
+        Command::Set { time_zone, heal_after, room } => {
+            super::settings::of_cluster(context, time_zone, heal_after, room).await
+        }
         Command::Upgrade { dry_run } => upgrade(context, dry_run).await,
         Command::Reboot(args) => cluster_power::reboot(context, args).await,
         Command::Shutdown(args) => cluster_power::shut_down(context, args).await,

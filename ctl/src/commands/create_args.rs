@@ -80,7 +80,7 @@ pub(crate) struct Args {
     /// Key of one of its labels; VMs with the same value go to different nodes where possible
     #[arg(long, value_name = "LABEL")]
     spread: Option<String>,
-    /// With automatic, another node starts it when its node is lost; needs Ceph, or else replicate and set [default: manual]
+    /// With automatic, another node starts it when its node is lost; needs Ceph or a safety rule with a replica [default: as the rules say, or manual]
     #[arg(long, value_name = "manual|automatic")]
     failover: Option<FailoverPolicy>,
     /// Its address: any free one of the cluster's range [default: one of its node's subnet]
@@ -225,8 +225,10 @@ impl Args {
         StatedDefaults {
             leaves_cpus: self.cpus.is_none(),
             leaves_memory: self.memory.is_none(),
+            failover: self.failover,
             ..self.hardware.stated()
         }
+        .without_others()
     }
 
     /// Reads all files and returns the requests, and which document came from which file.

@@ -73,7 +73,7 @@ pub(super) async fn evacuate(context: &Context, args: Args) -> Result<(), Failur
         Vec::from_iter(super::selection::with_replica_on(context, node).await?.iter().map(ToString::to_string));
     if !replicas.is_empty() {
         context.hint(&format!(
-            "the replicas of {} stay on {node}, and protect nothing while it is off; to move one:  waifuctl replicate VM --to NODE",
+            "the replicas of {} stay on {node}, and are of no use while it is off; to move one:  waifuctl replicate VM --to NODE",
             replicas.join(", ")
         ));
     }

@@ -188,7 +188,7 @@ async fn remove(context: &Context, name: &NodeName, force: bool, dry_run: bool) 
     reach::list_going(context, &own).await;
     for vm in others {
         if vm.status.replica.as_ref().is_some_and(|replica| replica.node == *name) {
-            context.hint(&format!("{} loses its replica", vm.name));
+            context.hint(&format!("{} loses its replica, and gets a new one if another node has room", vm.name));
             if let Some(warning) = crate::views::replica::lost_writes(&vm) {
                 context.hint(&format!("{warning}. If its old guest still runs there, only you can switch it off"));
             }

@@ -40,18 +40,23 @@ pub(crate) struct Args {
     /// Only check it, and show which node would get the replica
     #[arg(long)]
     dry_run: bool,
-    /// Delete the replica instead
+    /// Delete the replica instead; no safety rule gives the VM another one
     #[arg(long, conflicts_with_all = ["to", "every", "compare", "dry_run"])]
     off: bool,
+    /// Leave the replica to the safety rules again; it is deleted if none asks for it
+    #[arg(long, conflicts_with_all = ["to", "every", "compare", "dry_run", "off"])]
+    default: bool,
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
-    let Args { selection, to, every, compare, dry_run, off } = args;
+    let Args { selection, to, every, compare, dry_run, off, default } = args;
+    let off = off || default;
     if let Some(last) = selection.last_of_several().filter(|_| to.is_none() && !off) {
         super::moving::refuse_node(context, last).await?;
     }
     let query = ReplicateQuery { to, every, compare, dry_run };
-    let work = async |name: &VmName| if off { delete(context, name).await } else { set(context, name, &query).await };
+    let work =
+        async |name: &VmName| if off { end(context, name, default).await } else { set(context, name, &query).await };
     let (mut vms, ends) = selection.each(context, work).await?;
     for vm in vms.iter_mut().filter(|_| context.wait && !dry_run && !off) {
         first_copy(context, vm).await?;
@@ -99,30 +104,38 @@ async fn agree_to_replace(
     if context.value(planned).status.replica.is_some_and(|replica| replica.next_node.is_some()) {
         return Ok(());
     }
-    context.hint(&format!("warning: {name} is unprotected until {to} has a complete copy"));
+    context.hint(&format!("warning: {name} has no replica until {to} has a complete copy"));
     if query.dry_run {
         return Ok(());
     }
     confirm::agree(context, &format!("Delete the replica of {name} on {node}, and make one on {to}?")).await
 }
 
-async fn delete(context: &Context, name: &VmName) -> Result<Vec<Vm>, Failure> {
+/// With `default`, the safety rules decide.
+async fn end(context: &Context, name: &VmName, default: bool) -> Result<Vec<Vm>, Failure> {
     let vm = context.value(context.client.vm(name).await?);
     context.client.follow(&vm);
-    let Some(replica) = &vm.status.replica else {
-        context.hint(&format!("{name} has no replica"));
-        return Ok(vec![vm]);
-    };
-    let last = vm.status.silent.as_ref().map(|_| format!(" {} is silent, so it may be the last copy.", vm.node));
-    lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
-    if vm.status.protection.is_some() {
-        context.hint(&format!("warning: without a replica, {name} does not fail over"));
+    if let Some(replica) = &vm.status.replica {
+        let last = vm.status.silent.as_ref().map(|_| format!(" {} is silent, so it may be the last copy.", vm.node));
+        lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
+        if vm.status.protection.is_some() && !default {
+            context.hint(&format!("warning: without a replica, {name} does not fail over"));
+        }
+        let unless = if default { ", unless a safety rule asks for it" } else { "" };
+        let question = format!("Delete the replica of {name} on {}{unless}?{}", replica.node, last.unwrap_or_default());
+        confirm::agree(context, &question).await?;
     }
-    confirm::agree(context, &format!("Delete the replica of {name} on {}?{}", replica.node, last.unwrap_or_default()))
-        .await?;
-    let vm = context.value(wait::accepted(context.client.delete_replica(name)).await?);
-    context.progress.done(&format!("{name} has no replica any more"), "");
-    Ok(vec![vm])
+    let request = async {
+        if default { context.client.reset_replica(name).await } else { context.client.delete_replica(name).await }
+    };
+    let after = context.value(wait::accepted(request).await?);
+    let what = match (&vm.status.replica, &after.status.replica) {
+        (_, Some(_)) => "keeps its replica",
+        (Some(_), None) => "has no replica any more",
+        (None, None) => "has no replica",
+    };
+    context.progress.done(&format!("{name} {what}"), if default { "it follows the safety rules" } else { "" });
+    Ok(vec![after])
 }
 
 fn destination(replica: &Replica) -> &NodeName {

@@ -67,7 +67,7 @@ pub(super) async fn agree_on(
 }
 
 /// The options `--no-at` and `--no-verify-at`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Dropped {
     pub(super) at: bool,
     pub(super) verify_at: bool,

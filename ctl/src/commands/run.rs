@@ -33,7 +33,7 @@ use waifud_api::{
     vm::{Vm, VmCreate},
     vm_change::VmUpdate,
 };
-use waifud_model::{expiry::Life, firewall::Outside, labels::Labels};
+use waifud_model::{expiry::Life, firewall::Outside, labels::Labels, level::FIFTH};
 
 /// What the default expiry leaves for the command without `--timeout`, and for the copies.
 const COMMAND: Duration = Duration::from_hours(1);
@@ -182,7 +182,9 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
     let life = boot_timeout.saturating_add(limit.unwrap_or(COMMAND)).saturating_add(COPIES);
     let life = u32::try_from(life.as_secs()).map_err(|_| Failure::Usage("the timeouts are too long".to_owned()))?;
     let chooses_expiry = request.expires.is_some();
-    let session = context.value(context.client.session().await?);
+    let (session, cluster) = tokio::try_join!(context.client.session(), context.client.cluster())?;
+    let (session, request) =
+        (context.value(session), VmCreate { job: cluster.value.feature_level >= FIFTH, ..request });
     let max_life = session.max_life;
     let request = in_scope(context, session, request, Life::Seconds(life), chooses_outside)?;
 

@@ -2,7 +2,12 @@
 
 use crate::{context::Context, exit::Failure, output::Details, views::node::overcommit, wait};
 use waifud_api::{node::Node, settings::SettingsUpdate};
-use waifud_model::{hardware::TimeZone, name::NodeName, size::ByteSize};
+use waifud_model::{
+    hardware::TimeZone,
+    name::NodeName,
+    size::ByteSize,
+    time::{seconds_in, with_unit},
+};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -18,10 +23,14 @@ fn factor(text: &str) -> Result<u32, &'static str> {
     text.parse().ok().filter(|factor| (1..=100).contains(factor)).ok_or("give a whole number from 1 to 100")
 }
 
+pub(super) fn seconds(text: &str) -> Result<u32, &'static str> {
+    seconds_in(text).ok_or("give a time with its unit, such as 10m")
+}
+
 impl Args {
     fn update(&self, time_zone: Option<TimeZone>) -> SettingsUpdate {
         let running_only = self.count_memory.as_ref().map(|word| word == "running");
-        SettingsUpdate { time_zone, running_only, overcommit_disk: self.overcommit_disk }
+        SettingsUpdate { time_zone, running_only, overcommit_disk: self.overcommit_disk, heal_after: None }
     }
 
     fn warn(&self, context: &Context) {
@@ -46,8 +55,13 @@ impl Args {
     }
 }
 
-pub(super) async fn of_cluster(context: &Context, zone: Option<TimeZone>, args: Args) -> Result<(), Failure> {
-    let update = args.update(zone);
+pub(super) async fn of_cluster(
+    context: &Context,
+    zone: Option<TimeZone>,
+    heal_after: Option<u32>,
+    args: Args,
+) -> Result<(), Failure> {
+    let update = SettingsUpdate { heal_after, ..args.update(zone) };
     let settings = context.value(if update == SettingsUpdate::default() {
         context.client.cluster_settings().await?
     } else {
@@ -67,7 +81,10 @@ pub(super) async fn of_cluster(context: &Context, zone: Option<TimeZone>, args: 
         }
     }
     context.out.one(&settings, |_| {
-        Details::default().with("time zone", &settings.time_zone).with("overcommit", overcommit(settings.overcommit))
+        Details::default()
+            .with("time zone", &settings.time_zone)
+            .with("overcommit", overcommit(settings.overcommit))
+            .with_some("heal after", settings.heal_after.map(with_unit))
     })
 }
 

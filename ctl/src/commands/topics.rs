@@ -208,6 +208,7 @@ Filters select what is listed. If there are several terms, all must match:
                      crashed, failed, deleting, unknown (its node is silent)
   template=debian-12 created from this template
   id=ec2b1f0e-…      has this id
+  safety=short       with this state in waifuctl safety: safe, healing, short, none
   label.env=prod     with this label
   label.env=prod,team=web   with both labels; a comma is part of a value unless another label follows it
   web                with a name that contains this text

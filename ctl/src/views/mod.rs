@@ -21,6 +21,7 @@ pub(crate) mod placement;
 pub(crate) mod pool;
 pub(crate) mod power;
 pub(crate) mod replica;
+pub(crate) mod safety;
 pub(crate) mod snapshot;
 pub(crate) mod task;
 pub(crate) mod template;

@@ -3,6 +3,7 @@
 use crate::output::{Cell, Column, Row, Style, Tone, short_span};
 use waifud_api::{
     replica::{FailoverPlan, Protection, Replica},
+    safety::Origins,
     vm::Vm,
 };
 use waifud_model::{lease::LASTS, vm::Desired};
@@ -59,7 +60,7 @@ pub(crate) fn terms(Vm { name, node, status, .. }: &Vm) -> Vec<String> {
     let Some((Replica { node: other, every, .. }, most)) = status.replica.as_ref().zip(most) else { return Vec::new() };
     let lease = LASTS.as_secs();
     let too_low =
-        format!("warning: with a round every {}, that limit leaves it unprotected at times", interval(*every));
+        format!("warning: with a round every {}, that limit keeps it from failing over at times", interval(*every));
     let mut lines = vec![
         format!("if {node} is lost, {name} starts on {other}, and loses at most {most} s of writes"),
         format!(
@@ -74,10 +75,22 @@ pub(crate) fn protection(protection: &Protection, style: &Style) -> String {
     let since =
         protection.since.map(|at| format!(" {} {}", if style.human { "for" } else { "since" }, style.since(Some(at))));
     match (&protection.why, protection.max_loss) {
-        // The time is that of the last protection. The reason may have changed since.
-        (Some(why), _) => format!("unprotected{}; the present reason: {why}", since.unwrap_or_default()),
-        (None, most) => format!("protected; a failover loses at most {} s", most.unwrap_or(0)),
+        // The time is that of the last lease. The reason may have changed since.
+        (Some(why), _) => format!("not ready to fail over{}; the present reason: {why}", since.unwrap_or_default()),
+        (None, most) => format!("ready to fail over; that loses at most {} s", most.unwrap_or(0)),
     }
+}
+
+/// Which of a VM's values follow the safety rules, and which are switched off.
+pub(crate) fn origins(origins: &Origins, style: &Style) -> Vec<String> {
+    let names = |names: &[String]| names.join(", ").replace(Origins::REPLICA, "replica").replace('_', " ");
+    let lines = [
+        (!origins.by_rule.is_empty()).then(|| format!("by a rule: {}", names(&origins.by_rule))),
+        (!origins.off.is_empty()).then(|| format!("switched off for this VM: {}", names(&origins.off))),
+        origins.awaited_replica.map(|every| format!("it waits for a new replica, every {}", interval(every))),
+        origins.replica_ends_at.map(|at| format!("no rule asks for its replica, which is deleted {}", style.until(at))),
+    ];
+    lines.into_iter().flatten().collect()
 }
 
 /// The state of a VM's replica and lease in a few words, and whether that is as promised.
@@ -85,7 +98,7 @@ pub(crate) fn summary(Vm { status, desired, .. }: &Vm, style: &Style) -> Option<
     let age = status.replica.as_ref().map(|replica| short(replica, style));
     match status.protection.as_ref().filter(|_| *desired != Desired::Stopped) {
         Some(Protection { silenced: Some(_), .. }) => Some(("cut off the network".to_owned(), false)),
-        Some(Protection { protected: true, .. }) => age.map(|(age, _)| (format!("protected; {age}"), true)),
+        Some(Protection { protected: true, .. }) => age.map(|(age, _)| (format!("ready to fail over; {age}"), true)),
         Some(lacking) => Some((protection(lacking, style), false)),
         None => age,
     }
@@ -123,7 +136,7 @@ mod tests {
         let lacking = serde_json::json!({ "protected": false, "since": "2026-03-01T12:00:00Z", "why": "it is moving" });
         let text = protection(&serde_json::from_value(lacking).unwrap(), &style(false));
         assert!(
-            text.starts_with("unprotected since ") && text.ends_with("; the present reason: it is moving"),
+            text.starts_with("not ready to fail over since ") && text.ends_with("; the present reason: it is moving"),
             "{text}"
         );
     }

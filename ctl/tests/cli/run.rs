@@ -28,6 +28,7 @@ fn cluster(special: impl Fn(&str, &Value) -> Option<Reply> + Send + Sync + 'stat
             "GET /api/v1/session" => {
                 ok(json!({ "name": "ci", "role": "operator", "scope": { "job": "ci" }, "cookie": false }))
             }
+            "GET /api/v1/cluster" => crate::contexts::status(0),
             CREATE => {
                 let mut created = created("job");
                 created["vm"]["expires_at"] = json!("2099-03-01T14:00:00Z");

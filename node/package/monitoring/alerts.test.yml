@@ -95,6 +95,7 @@ tests:
       - { series: 'waifud_pool_health{instance="n1:7443",node="n1",pool="fast",health="full"}', values: 1x120 }
       - { series: 'waifud_vm_disk_in_danger{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_disk_upkeep_failed{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
+      - { series: 'waifud_vm_safety_short{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-1"}', values: 6000x120 }
       - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-2"}', values: 60x120 }
       - { series: 'waifud_certificate_expiry_timestamp_seconds{instance="n1:7443",node="n1",certificate="https"}', values: 864000x120 }
@@ -113,6 +114,7 @@ tests:
           - { labels: '{alertname="WaifudNodeDown"}', value: 1 }
           - { labels: '{alertname="WaifudPoolUnhealthy"}', value: 1 }
           - { labels: '{alertname="WaifudQuorumAtRisk"}', value: 1 }
+          - { labels: '{alertname="WaifudSafetyShort"}', value: 1 }
           - { labels: '{alertname="WaifudVmDown"}', value: 1 }
           - { labels: '{alertname="WaifudVmsUnknown"}', value: 1 }
     alert_rule_test:

@@ -88,6 +88,16 @@ groups:
           description: >-
             If files cannot be merged, the VM's snapshots and backups fail later too. waifuctl doctor shows the cause.
 
+      - alert: WaifudSafetyShort
+        expr: waifud_vm_safety_short == 1
+        # Two minutes more than waifuctl cluster set --heal-after.
+        for: 12m
+        labels:
+          severity: warning
+        annotations:
+          summary: VM {{ $labels.vm }} is less safe than was asked
+          description: It lacks its replica or its automatic failover. waifuctl safety shows the cause, and what to do.
+
       - alert: WaifudDiskInDanger
         expr: waifud_vm_disk_in_danger == 1
         labels:

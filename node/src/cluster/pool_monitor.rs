@@ -81,6 +81,7 @@ impl PoolMonitor {
             health: pool.health,
             size: pool.room.all,
             free: pool.room.free,
+            reserve: pool.reserve(),
             is_shared: pool.is_shared,
         };
         let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();

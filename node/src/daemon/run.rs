@@ -295,6 +295,7 @@ impl LocalNode {
         until_stop(Box::pin(waifud_control::feature_level::maintain(app.control.clone())));
         until_stop(Box::pin(waifud_control::moves::evacuation::maintain(app.control.clone())));
         until_stop(Box::pin(waifud_control::failover::maintain(app.control.clone())));
+        until_stop(Box::pin(waifud_control::safety::maintain(app.control.clone())));
         until_stop(Box::pin(waifud_control::power::maintain(app.control.clone())));
         until_stop(Box::pin(waifud_control::expiry::maintain(app.control.clone(), layout.cluster().root().to_owned())));
         if !layout.cluster().drill().exists() {

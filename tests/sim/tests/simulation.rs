@@ -50,6 +50,7 @@ fn ledger_of_the_whole_product_holds() {
         ("--backups", "4"),
         ("--failovers", "6"),
         ("--leases", "8"),
+        ("--healing", "4"),
         ("--devices", "4"),
         ("--power", "4"),
         ("--schedules", "2"),

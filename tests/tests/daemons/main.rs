@@ -34,6 +34,7 @@ mod rebuilding;
 mod refresh;
 mod released;
 mod rolling;
+mod safety;
 mod scope;
 mod secrets;
 mod snapshots;

@@ -58,7 +58,7 @@ async fn shown(cluster: &Cluster, node: usize, what: &str, is_so: impl Fn(&Prote
 }
 
 async fn protected(cluster: &Cluster) -> Result<Guest> {
-    Guest::of(cluster, &shown(cluster, 1, "the VM to be protected", |now| now.protected).await?)
+    Guest::of(cluster, &shown(cluster, 1, "the VM to be ready to fail over", |now| now.protected).await?)
 }
 
 /// Lets the guest write numbered blocks, and serve the number of the last one that is on its disk.
@@ -169,7 +169,7 @@ async fn vm_runs_again_when_its_host_is_lost() -> Result<()> {
         found.serves(&cluster).await?;
         ensure!(run(&cluster, &found, READ_BLOCK)?.trim().parse::<u64>()? >= last, "{lost} lacks block {last}");
         let shown = ctl(&cluster, 1, &["show", "found"])?;
-        ensure!(shown.contains("unprotected") && shown.contains("it has no replica"), "{shown}");
+        ensure!(shown.contains("not ready to fail over") && shown.contains("it has no replica"), "{shown}");
         ctl(&cluster, 1, &words("delete found --yes --now"))?;
     }
     let has_no_tries = |now: &Protection| now.why.as_ref().is_some_and(|why| why.contains("3 times within an hour"));
@@ -193,7 +193,7 @@ async fn vms_that_fail_over_keep_their_start_order() -> Result<()> {
     }
     ctl(&cluster, 1, &words("set web --start-after db"))?;
     let db_is_too_old = || ctl(&cluster, 1, &["show", "db"]).ok().filter(|shown| shown.contains("could lose more"));
-    wait("db to be unprotected", async || db_is_too_old()).await?;
+    wait("db to lose its lease", async || db_is_too_old()).await?;
     let web = Guest { owner: 2, ..protected(&cluster).await? };
     cluster.host(1).cut_power()?;
     let waits = || ctl(&cluster, 2, &["show", "web"]).ok().filter(|shown| shown.contains("starts when db is up"));

@@ -24,6 +24,7 @@ mod further;
 mod growth;
 mod guest;
 mod hardware;
+mod healing;
 mod import;
 mod import_files;
 mod incidents;

@@ -177,6 +177,8 @@ pub enum Check {
     Retention,
     /// Are the firewall's rules in force?
     Rules,
+    /// Do the VMs have what their safety rules ask for?
+    Safety,
     /// Does single sign-on work?
     Sso,
     /// Do the VMs in `start_after` exist?
@@ -239,6 +241,7 @@ impl fmt::Display for Check {
             Self::Replicas => "replicas",
             Self::Retention => "retention",
             Self::Rules => "rules",
+            Self::Safety => "safety",
             Self::Sso => "sso",
             Self::StartOrder => "start order",
             Self::Systemd => "systemd",

@@ -83,7 +83,8 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub expires: Option<Life>,
-            /// The time between two rounds of its replica, such as `1m`. With `null`, its replica is deleted.
+            /// The time between two rounds of its replica, such as `1m`. With `null`, its replica is deleted, whatever the
+            /// safety rules say. `default` leaves it to them.
             #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
             #[schema(value_type = Option<String>)]
             pub replica_every: Option<Option<String>>,

@@ -4,7 +4,7 @@
 //! quotes. A word without a key matches part of the name, or with `*` the whole name: `web-*`. A [`Filter`] is parsed
 //! from text and has a canonical text form. This module does not fetch VMs.
 
-use crate::vm::Vm;
+use crate::{safety::SafetyState, vm::Vm};
 use std::{fmt, str::FromStr};
 use waifud_model::{
     ids::VmId,
@@ -36,6 +36,8 @@ pub enum Term {
     Name(String),
     /// `id=ec2…`: the VM has this id.
     Id(VmId),
+    /// `safety=short`: the VM has this state in `waifuctl safety`.
+    Safety(SafetyState),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +46,7 @@ pub enum FilterError {
     TooLong,
     #[error("a \" is missing in the filter")]
     Quote,
-    #[error("{0:?} cannot be filtered by; there are id, node, status, template and label.<key>")]
+    #[error("{0:?} cannot be filtered by; there are id, node, safety, status, template and label.<key>")]
     Key(String),
     #[error("{key}: {why}")]
     Value {
@@ -65,13 +67,19 @@ impl Filter {
         self.terms.is_empty()
     }
 
-    pub fn matches(&self, vm: &Vm) -> bool {
+    /// Whether [`Self::matches`] needs the VM's safety.
+    pub fn asks_for_safety(&self) -> bool {
+        self.terms.iter().any(|term| matches!(term, Term::Safety(_)))
+    }
+
+    pub fn matches(&self, vm: &Vm, safety: Option<SafetyState>) -> bool {
         self.terms.iter().all(|term| match term {
             Term::Node(node) => vm.node == *node,
             Term::Status(state) if vm.status.silent.is_some() => *state == VmState::Unknown,
             Term::Status(state) => vm.status.state == *state,
             Term::Template(template) => vm.template.name == *template,
             Term::Id(id) => vm.id == *id,
+            Term::Safety(state) => safety == Some(*state),
             Term::Label(label) => vm.labels.has(label),
             Term::Name(part) => names(part, vm.name.as_str()),
         })
@@ -132,6 +140,7 @@ fn term(word: String) -> Result<Term, FilterError> {
             key: key.to_owned(),
             why: format!("{text:?} is not a status; there are {}", VmState::words().join(", ")),
         }),
+        "safety" => value(key, text).map(Term::Safety),
         "template" => value(key, text).map(Term::Template),
         _ => match key.strip_prefix("label.") {
             Some(label) => value(key, &format!("{label}={text}")).map(Term::Label),
@@ -157,6 +166,7 @@ impl fmt::Display for Term {
             Self::Node(node) => ("node=".to_owned(), node.to_string()),
             Self::Id(id) => ("id=".to_owned(), id.to_string()),
             Self::Status(state) => ("status=".to_owned(), state.to_string()),
+            Self::Safety(state) => ("safety=".to_owned(), state.to_string()),
             Self::Template(template) => ("template=".to_owned(), template.to_string()),
             Self::Label(label) => (format!("label.{}=", label.key), label.value.clone()),
             Self::Name(part) => (String::new(), part.clone()),
@@ -216,23 +226,40 @@ mod tests {
     #[test]
     fn commas_separate_labels() {
         let vm = vm();
-        assert!("label.env=prod,env=prod".parse::<Filter>().unwrap().matches(&vm));
-        assert!(!"label.env=prod,team=web".parse::<Filter>().unwrap().matches(&vm));
+        assert!("label.env=prod,env=prod".parse::<Filter>().unwrap().matches(&vm, Some(SafetyState::Safe)));
+        assert!(!"label.env=prod,team=web".parse::<Filter>().unwrap().matches(&vm, Some(SafetyState::Safe)));
     }
 
     #[test]
     fn filters_match_vms() {
         let vm = vm();
-        for yes in ["", "web", "node=n2 status=running", "label.env=prod template=debian-12 eb-", "web-*", "*1 w*b*"] {
-            assert!(yes.parse::<Filter>().unwrap().matches(&vm), "{yes}");
+        for yes in [
+            "",
+            "web",
+            "node=n2 status=running",
+            "label.env=prod template=debian-12 eb-",
+            "web-*",
+            "*1 w*b*",
+            "safety=safe",
+        ] {
+            assert!(yes.parse::<Filter>().unwrap().matches(&vm, Some(SafetyState::Safe)), "{yes}");
         }
-        for no in ["db", "node=n1", "status=unknown", "label.env=test", "label.nope=prod", "web node=n1", "eb-*", "*b"]
-        {
-            assert!(!no.parse::<Filter>().unwrap().matches(&vm), "{no}");
+        for no in [
+            "db",
+            "node=n1",
+            "status=unknown",
+            "label.env=test",
+            "label.nope=prod",
+            "web node=n1",
+            "eb-*",
+            "*b",
+            "safety=short",
+        ] {
+            assert!(!no.parse::<Filter>().unwrap().matches(&vm, Some(SafetyState::Safe)), "{no}");
         }
         let mut silent = vm;
         silent.status.silent = Some(crate::vm::Silent { since: None });
-        assert!("status=unknown".parse::<Filter>().unwrap().matches(&silent));
-        assert!(!"status=running".parse::<Filter>().unwrap().matches(&silent));
+        assert!("status=unknown".parse::<Filter>().unwrap().matches(&silent, None));
+        assert!(!"status=running".parse::<Filter>().unwrap().matches(&silent, None));
     }
 }

@@ -41,6 +41,7 @@ pub mod paths;
 pub mod power;
 pub mod problem;
 pub mod replica;
+pub mod safety;
 pub mod schema;
 pub mod select;
 pub mod sentence;

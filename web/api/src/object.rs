@@ -10,6 +10,7 @@ mod cloud_init;
 mod device;
 mod kind;
 mod peer;
+mod safety_rule;
 mod schedules;
 mod settings;
 mod sso;
@@ -22,6 +23,7 @@ pub use cloud_init::CloudInitSpec;
 pub use device::DeviceSpec;
 pub use kind::{Info, Kind, Row, SINGLE};
 pub use peer::PeerSpec;
+pub use safety_rule::SafetyRuleSpec;
 pub use schedules::{BackupScheduleSpec, SnapshotScheduleSpec};
 pub use settings::{ClusterSpec, CountMemory, NodeSpec};
 pub use sso::{GroupRights, SsoSpec};
@@ -45,6 +47,7 @@ pub const KINDS: &[Row] = &[
     Row::of::<BackupTargetSpec>(),
     Row::of::<Alerts>(),
     Row::of::<Heartbeat>(),
+    Row::of::<SafetyRuleSpec>(),
     Row::of::<BackupScheduleSpec>(),
     Row::of::<SnapshotScheduleSpec>(),
     // It may end the session of the person who applies it.

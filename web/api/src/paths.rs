@@ -190,6 +190,8 @@ pub const VM_MIGRATE: &str = "/api/v1/vms/{name}/migrate";
 pub const VM_MIGRATION: &str = "/api/v1/vms/{name}/migration";
 /// `PUT` (query [`ReplicateQuery`](crate::replica::ReplicateQuery)) and `DELETE` give the [`Vm`](crate::vm::Vm).
 pub const VM_REPLICA: &str = "/api/v1/vms/{name}/replica";
+/// `GET` gives a [`VmSafety`](crate::safety::VmSafety) for each VM.
+pub const SAFETY: &str = "/api/v1/safety";
 /// `POST` (query [`FailoverQuery`](crate::replica::FailoverQuery)) gives a [`FailoverPlan`](crate::replica::FailoverPlan).
 pub const VM_FAILOVER: &str = "/api/v1/vms/{name}/failover";
 /// `POST` (query [`EvacuateQuery`](crate::migration::EvacuateQuery)) gives a [`Node`](crate::node::Node).

@@ -39,7 +39,7 @@ pub struct Protection {
     /// Since when that has been so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Why it is not protected.
+    /// Why it would not fail over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// The most seconds of writes that such a failover loses. Absent without a replica.

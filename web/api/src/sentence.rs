@@ -5,7 +5,7 @@ use waifud_model::{event::EventKind, name::TemplateName};
 
 /// These only count or identify. What they mean follows from the other fields.
 const SILENT: &str =
-    "generation disk_life instance task grace phase ended comparisons of_version sha256 origin mac key";
+    "generation disk_life instance task grace phase ended surplus comparisons of_version sha256 origin mac key";
 const LINE_MAX: usize = 160;
 
 /// What has happened, as the end of a sentence that begins with its subject: `moved from n1 to n2`.
@@ -96,10 +96,21 @@ const PHRASES: &[(&str, &str)] = &[
     ("migration=undone", "did not move: {error}"),
     ("stays", "stays on its node: {stays}"),
     ("failover", "failed over from {-node} to {node}, {failover}"),
+    ("surplus", "has a complete replica again, {replica}"),
     ("replica", "was set to be replicated {replica}"),
     ("replica", "no longer has a replica"),
-    ("lease", "is protected by its replica"),
-    ("unprotected", "is not protected: {unprotected}"),
+    ("next_replica", "began a new replica on {next_replica}"),
+    ("next_replica", "gave up its new replica on {-next_replica}"),
+    ("lease", "is ready to fail over"),
+    ("unprotected", "is not ready to fail over: {unprotected}"),
+    ("unmet", "cannot be made as safe as was asked: {unmet}"),
+    ("origin_of_replica=off", "was set to have no replica"),
+    ("origin_of_replica=own", "now has its own setting for a replica"),
+    ("origin_of_replica=ended rule", "loses its replica in a day, because no rule asks for it"),
+    ("origin_of_replica", "follows the safety rules for its replica"),
+    ("origin_of_failover=off", "was set to fail over only on request"),
+    ("safety_rule+terms", "got a safety rule for {safety_rule}: {terms}"),
+    ("safety_rule", "ended the safety rule for {-safety_rule}"),
     ("comparisons", "was asked to compare its replica"),
     ("disk_life", "was recreated from {image}"),
     ("disk_life", "was recreated from its template"),
@@ -224,6 +235,7 @@ fn setting(Change { field, old, new }: &Change) -> String {
         ("cd", _, Some("none")) => "had its CD ejected".to_owned(),
         ("cd", _, Some(cd)) => format!("had the CD {cd} inserted"),
         ("image", _, None) => "no longer has a template".to_owned(),
+        ("unmet", ..) => "can be made as safe as was asked".to_owned(),
         ("protected", _, Some("true")) => "was protected".to_owned(),
         ("protected", ..) => "is no longer protected".to_owned(),
         (.., None) => format!("had its {name} removed"),

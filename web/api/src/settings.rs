@@ -12,6 +12,9 @@ pub struct ClusterSettings {
     pub time_zone: TimeZone,
     /// What a node gets when it joins.
     pub overcommit: Overcommit,
+    /// The seconds for which a replica's node must be lost before another node gets the replica. Nodes of 0.4 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heal_after: Option<u32>,
 }
 
 /// How a node promises more than it has.
@@ -43,4 +46,7 @@ pub struct SettingsUpdate {
     /// The disks in a pool may add up to so many times its capacity: 1 to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overcommit_disk: Option<u32>,
+    /// The seconds for which a replica's node must be lost before another node gets the replica; only for the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heal_after: Option<u32>,
 }

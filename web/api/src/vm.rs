@@ -251,6 +251,7 @@ pub(crate) mod tests {
                 migration: None,
                 replica: None,
                 protection: None,
+                origins: None,
                 home: None,
                 stays: None,
                 fetching: None,

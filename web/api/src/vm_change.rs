@@ -136,7 +136,7 @@ impl From<ExpiryChange> for String {
 /// A protection that a VM loses by a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
-    /// `rules`, `isolation`, `lan` or `backups`.
+    /// `rules`, `isolation`, `lan`, `backups` or `replica`.
     pub of: String,
     /// What follows from it, for people.
     pub text: String,
@@ -147,6 +147,7 @@ impl Loss {
     pub const ISOLATION: &str = "isolation";
     pub const LAN: &str = "lan";
     pub const BACKUPS: &str = "backups";
+    pub const REPLICA: &str = "replica";
     /// The field of [`VmUpdate`] that a refusal names.
     pub const CONFIRMATION: &str = "confirm_losses";
 

@@ -383,6 +383,7 @@ fn event_json_is_stable() {
         stays: None,
         replica: None,
         protection: None,
+        origins: None,
         since: Some(at(5)),
         pending: true,
         waits: Vec::new(),

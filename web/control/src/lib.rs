@@ -1,4 +1,4 @@
-//! The cluster's decisions: where VMs go, when they fail over or leave a node, when they expire, when hosts reboot, what people are alerted to, when templates are
+//! The cluster's decisions: where VMs go, when they get a replica, fail over or leave a node, when they expire, when hosts reboot, what people are alerted to, when templates are
 //! refreshed, and when the feature level rises.
 //!
 //! Every node runs all of it. A decision joins the replicated state with this node's observations, and ends in a command. The
@@ -21,6 +21,7 @@ pub mod ports;
 pub mod power;
 pub mod propose;
 pub mod request_id;
+pub mod safety;
 pub mod templates;
 pub mod view;
 

@@ -12,6 +12,7 @@ pub(crate) mod device;
 mod fields;
 mod job;
 mod peer;
+mod safety_rule;
 mod schedules;
 pub(crate) mod settings;
 mod sso;
@@ -43,6 +44,7 @@ const SERVED: [Entry; wire::KINDS.len()] = [
     Entry::of::<wire::BackupTargetSpec>(),
     Entry::of::<wire::Alerts>(),
     Entry::of::<wire::Heartbeat>(),
+    Entry::of::<wire::SafetyRuleSpec>(),
     Entry::of::<wire::BackupScheduleSpec>(),
     Entry::of::<wire::SnapshotScheduleSpec>(),
     Entry::of::<wire::SsoSpec>(),
@@ -177,4 +179,12 @@ fn wrong(field: &'static str, why: impl Into<String>) -> Failure {
 /// A field that every object of its kind has.
 fn needed<T: Clone>(field: &'static str, value: Option<&T>) -> Result<T> {
     value.cloned().ok_or_else(|| wrong(field, "it is required"))
+}
+
+/// A field with a span of time.
+fn seconds(field: &'static str, text: Option<&str>) -> Result<Option<u32>> {
+    let read = |text| {
+        waifud_model::time::seconds_in(text).ok_or_else(|| wrong(field, "give a time with its unit, such as 90s or 5m"))
+    };
+    text.map(read).transpose()
 }

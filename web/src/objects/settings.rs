@@ -1,6 +1,6 @@
 //! The settings of the cluster and of its nodes.
 
-use super::{Found, Job, Result, Served, needed};
+use super::{Found, Job, Result, Served, needed, seconds};
 use crate::{app::App, auth::roles::Access, ops::windows::spell_zone, request::merge_patch::without, view};
 use waifud_api::{
     object::{ClusterSpec, CountMemory, NodeSpec},
@@ -13,13 +13,16 @@ use waifud_model::{
     command::Command,
     host::HostCommand,
     node::Node,
+    safety::HEAL_AFTER,
     scope::Scope,
+    time::with_unit,
 };
 
 pub(crate) async fn of_cluster(app: &App) -> Result<ClusterSettings> {
     let settings = app.consensus.read(|view| view.settings()).await?;
+    let heal_after = Some(settings.heal_after());
     let time_zone = if settings.time_zone.is_none() { "UTC".parse().unwrap_or_default() } else { settings.time_zone };
-    Ok(ClusterSettings { time_zone, overcommit: settings.overcommit.into() })
+    Ok(ClusterSettings { time_zone, overcommit: settings.overcommit.into(), heal_after })
 }
 
 const fn counted(running_only: bool) -> CountMemory {
@@ -36,9 +39,10 @@ impl Served for ClusterSpec {
     const WRITES: Access = Access::ADMIN;
 
     async fn list(app: &App, _: &Scope) -> Result<Vec<Found<Self>>> {
-        let ClusterSettings { time_zone, overcommit } = of_cluster(app).await?;
+        let ClusterSettings { time_zone, overcommit, heal_after } = of_cluster(app).await?;
         let (count_memory, overcommit_disk) = (Some(counted(overcommit.running_only)), Some(overcommit.disk));
-        Ok(vec![Found::new(Self { time_zone: Some(time_zone), count_memory, overcommit_disk })])
+        let heal_after = unless(heal_after, Some(HEAL_AFTER)).map(with_unit);
+        Ok(vec![Found::new(Self { time_zone: Some(time_zone), count_memory, overcommit_disk, heal_after })])
     }
 
     async fn complete(mut self, job: &Job<'_>, old: Option<&Self>) -> Result<Self> {
@@ -49,6 +53,7 @@ impl Served for ClusterSpec {
         self.time_zone = new_zone.or(old_zone);
         self.count_memory.get_or_insert(counted(Overcommit::default().running_only));
         self.overcommit_disk.get_or_insert(Overcommit::default().disk);
+        self.heal_after = unless(seconds("heal_after", self.heal_after.as_deref())?, Some(HEAL_AFTER)).map(with_unit);
         Ok(self)
     }
 
@@ -58,6 +63,8 @@ impl Served for ClusterSpec {
             time_zone: unless(self.time_zone.clone(), old.time_zone.clone()),
             running_only: unless(self.count_memory, old.count_memory).map(|count| count == CountMemory::Running),
             disk: unless(self.overcommit_disk, old.overcommit_disk),
+            heal_after: (self.heal_after != old.heal_after)
+                .then_some(seconds("heal_after", self.heal_after.as_deref())?.unwrap_or(HEAL_AFTER)),
         };
         let nodes = job.app.consensus.read(|view| view.nodes()).await?;
         job.propose(Command::Host(HostCommand::Configure(None, change.clone()))).await?;
@@ -66,9 +73,9 @@ impl Served for ClusterSpec {
             let Overcommit { running_only, disk } = host.overcommit;
             let is_own = old.count_memory != Some(counted(running_only));
             let own = SettingsChange {
-                time_zone: None,
                 running_only: change.running_only.and(is_own.then_some(running_only)),
                 disk: change.disk.and(unless(Some(disk), old.overcommit_disk)),
+                ..SettingsChange::default()
             };
             if own != SettingsChange::default() {
                 job.propose_step(&id.to_string(), Command::Host(HostCommand::Configure(Some(id), own))).await?;
@@ -115,7 +122,7 @@ impl Served for NodeSpec {
         let running_only = self.count_memory.map_or(of_cluster.running_only, |count| count == CountMemory::Running);
         let disk = self.overcommit_disk.unwrap_or(of_cluster.disk);
         if (Overcommit { running_only, disk }) != node.host.overcommit {
-            let change = SettingsChange { time_zone: None, running_only: Some(running_only), disk: Some(disk) };
+            let change = SettingsChange { running_only: Some(running_only), disk: Some(disk), ..Default::default() };
             job.propose(Command::Host(HostCommand::Configure(Some(node.id), change))).await?;
         }
         let wanted = self.labels.clone().unwrap_or_default();

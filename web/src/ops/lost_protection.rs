@@ -1,5 +1,5 @@
 //! The protection that a VM loses by a change. Rules and schedules select VMs by label, and rules do not cover a card in the LAN.
-//! So a change that looks harmless can open a VM or end its backups. Such a request must confirm that.
+//! So a change that looks harmless can open a VM, or end its backups or its replica. Such a request must confirm that.
 
 use super::vm_change::{find, preview_update};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 use waifud_api::vm_change::{Loss, VmUpdate};
 use waifud_control::error::ControlError;
-use waifud_model::{labels::Labels, vm::Vm};
+use waifud_model::{labels::Labels, safety::Wanted, vm::Vm};
 
 pub(crate) async fn refuse_unconfirmed(
     app: &App,
@@ -42,18 +42,26 @@ pub(super) fn is_in_lan(update: &VmUpdate) -> bool {
 /// What a VM loses if it gets these labels, and has a card in the LAN or not.
 pub(super) async fn all(app: &App, vm: &Vm, labels: &Labels, is_in_lan: bool) -> Result<Vec<Loss>, Failure> {
     let mut found = super::firewall::losses(app, &vm.name, &vm.spec, labels, is_in_lan).await?;
-    found.extend(of_backups(app, vm, labels).await?);
+    if vm.spec.labels != *labels {
+        let mut after = vm.clone();
+        after.spec.labels = labels.clone();
+        found.extend(of_backups(app, vm, &after).await?);
+        found.extend(of_replica(app, vm, &after).await?);
+    }
     Ok(found)
 }
 
-async fn of_backups(app: &App, vm: &Vm, labels: &Labels) -> Result<Option<Loss>, Failure> {
-    if vm.spec.labels == *labels {
-        return Ok(None);
-    }
+async fn of_replica(app: &App, vm: &Vm, after: &Vm) -> Result<Option<Loss>, Failure> {
+    let rules = app.consensus.read(|view| view.settings()).await?.safety_rules;
+    let wants_one = |vm: &Vm| Wanted::of(vm, &rules, &Default::default()).replica.is_some();
+    let text = format!("this leaves {} without a safety rule for its replica, which is then deleted in a day", vm.name);
+    let is_lost = vm.moves.replica.is_some() && wants_one(vm) && !wants_one(after);
+    Ok(is_lost.then(|| Loss { of: Loss::REPLICA.to_owned(), text }))
+}
+
+async fn of_backups(app: &App, vm: &Vm, after: &Vm) -> Result<Option<Loss>, Failure> {
     let schedules = app.consensus.read(|view| view.all_schedules()).await?;
     let is_scheduled = |vm: &Vm| !schedules.of_backups(Some(vm)).is_empty();
-    let mut after = vm.clone();
-    after.spec.labels = labels.clone();
     let text = format!("this leaves {} without a backup schedule, and so without new backups", vm.name);
-    Ok((is_scheduled(vm) && !is_scheduled(&after)).then(|| Loss { of: Loss::BACKUPS.to_owned(), text }))
+    Ok((is_scheduled(vm) && !is_scheduled(after)).then(|| Loss { of: Loss::BACKUPS.to_owned(), text }))
 }

@@ -206,7 +206,7 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
         // Only the status is taken over, and only for the same generation: this answer is not about a newer one.
         Ok(Ok(owners)) if owners.id == shown.id && owners.generation == shown.generation => {
             // The move is part of the record, of which the owner may have an older or a newer one.
-            let wire::VmStatus { migration, home, stays, mut replica, .. } =
+            let wire::VmStatus { migration, home, stays, mut replica, origins, .. } =
                 std::mem::replace(&mut shown.status, owners.status);
             let progress = shown
                 .status
@@ -218,6 +218,7 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
                 ours.problem = theirs.problem;
             }
             (shown.status.home, shown.status.stays, shown.status.replica) = (home, stays, replica);
+            shown.status.origins = origins;
         }
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {

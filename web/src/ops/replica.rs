@@ -10,6 +10,7 @@ use crate::{
 use waifud_api::{
     problem::ProblemCode,
     replica::{DEFAULT_EVERY, ReplicateQuery},
+    safety::EndReplicaQuery,
     vm as wire,
 };
 use waifud_control::{
@@ -30,15 +31,15 @@ use waifud_model::{
     name::NodeName,
     placement::{self, NodeRejection},
     replica::Replica,
+    safety::{Origins, SafetyCommand},
     vm::Vm,
 };
 
-/// Without a query, the replica is deleted.
 pub(crate) async fn set(
     app: &App,
     author: &Author,
     name: VmRef,
-    query: Option<ReplicateQuery>,
+    query: ReplicateQuery,
     IfMatch(expect): IfMatch,
     planned: &mut Planned,
 ) -> Result<Done<wire::Vm>, Failure> {
@@ -48,29 +49,50 @@ pub(crate) async fn set(
     let (mut vm, _) = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?;
     let id = vm.id;
     propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
-    let replica = match &query {
-        Some(query) => Some(wanted(app, &vm, query, planned).await?),
-        None => None,
-    };
-    let names_node = query.as_ref().is_some_and(|query| query.to.is_some());
-    let relocates = names_node && vm.moves.replica.is_some() && app.consensus.check_level(level::FIFTH).is_ok();
-    if query.is_some_and(|query| query.dry_run) {
-        match replica.as_ref().filter(|_| relocates) {
-            Some(wanted) => [vm.moves.replica, vm.moves.next_replica] = wanted.beside(vm.moves.replica.as_ref()),
-            None => vm.moves.replica.clone_from(&replica),
+    let replica = wanted(app, &vm, &query, planned).await?;
+    let relocates = query.to.is_some() && vm.moves.replica.is_some() && app.consensus.check_level(level::FIFTH).is_ok();
+    if query.dry_run {
+        match relocates {
+            true => [vm.moves.replica, vm.moves.next_replica] = replica.beside(vm.moves.replica.as_ref()),
+            false => vm.moves.replica = Some(replica.clone()),
         }
-        let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, replica.as_ref());
+        let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, Some(&replica));
         propose::dry_run(&app.consensus, &author.scope, rule).await?;
         let actor = author.actor.clone();
         let tried = vm.clone();
         propose::dry_run(&app.consensus, &author.scope, move |view| view.try_replica_limits(&actor, &tried)).await?;
         return shown(app, &author.scope, Done::unchanged(&app.consensus, vm)).await;
     }
-    let command = Command::Migration(match replica {
-        Some(replica) if relocates => MigrationCommand::RelocateReplica { vm: id, replica, expect },
-        replica => MigrationCommand::Replicate { vm: id, replica, expect },
+    let command = Command::Migration(match relocates {
+        true => MigrationCommand::RelocateReplica { vm: id, replica, expect },
+        false => MigrationCommand::Replicate { vm: id, replica: Some(replica), expect },
     });
     shown(app, &author.scope, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
+}
+
+pub(crate) async fn end(
+    app: &App,
+    author: &Author,
+    name: VmRef,
+    query: EndReplicaQuery,
+    IfMatch(expect): IfMatch,
+) -> Result<Done<wire::Vm>, Failure> {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return shown(app, &author.scope, propose::expect(committed, vm_of)?).await;
+    }
+    let vm = find(app, &author.scope, name).await?.map_err(ControlError::Missing)?.0.id;
+    // Below that level there are no rules, so the default is to have none.
+    let command = match query.default && app.consensus.check_level(level::FIFTH).is_ok() {
+        true => Command::Safety(SafetyCommand::ResetReplica { vm, expect }),
+        false => Command::Migration(MigrationCommand::Replicate { vm, replica: None, expect }),
+    };
+    shown(app, &author.scope, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
+}
+
+/// The origins of a VM that comes back without its replica, so that it gets a new one.
+pub(super) fn origins_for_return(app: &App, was: &Vm) -> Origins {
+    let origins = Origins { is_job: false, ..was.origins_without_replica() };
+    if app.consensus.check_level(level::FIFTH).is_ok() { origins } else { Origins::default() }
 }
 
 async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planned) -> Result<Replica, Failure> {
@@ -84,7 +106,8 @@ async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery, planned: &mut Planne
             planned.allocate(node, &vm.spec, vm.desired != waifud_model::vm::Desired::Stopped, 1);
             let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
             let present = vm.moves.replica.as_ref();
-            let (every, comparisons) = present.map_or((DEFAULT_EVERY, 0), |old| (old.every, old.comparisons));
+            let first = (vm.own_safety().replica.flatten().unwrap_or(DEFAULT_EVERY), 0);
+            let (every, comparisons) = present.map_or(first, |old| (old.every, old.comparisons));
             Replica { id, node, name, every, comparisons }
         }
     };

@@ -30,7 +30,7 @@ use waifud_model::{
     change::{Patch, VmChange},
     command::{Actor, Command},
     expiry::{Expiry, Life},
-    failover::FenceRights,
+    failover::{FailoverPolicy, FenceRights},
     hardware::Firmware,
     host::DeviceSource,
     ids::{Generation, VmId},
@@ -263,6 +263,12 @@ async fn complete(app: &App, scope: &Scope, change: &mut VmChange, vm: &Vm, upgr
     windows::complete_change(app, &vm.spec.hardware, change);
     change.time_zone.iter_mut().try_for_each(|zone| windows::spell_zone(app, zone))?;
     hardware::check_change(app, vm, change).await?;
+    // Below that level there are no rules.
+    if change.failover == Some(FailoverPolicy::ByRules)
+        && app.consensus.check_level(waifud_model::level::FIFTH).is_err()
+    {
+        change.failover = Some(FailoverPolicy::Manual);
+    }
     if change.failover.is_some_and(|policy| !policy.is_manual()) {
         waifud_control::failover::check_fence(app, &vm.spec, FenceRights::All).await?;
     }

@@ -75,6 +75,7 @@ pub(crate) async fn to_vm(
         let mut spec = disks.applied(vm.spec.clone(), Generation::FIRST);
         spec.leave_template(version.as_ref());
         spec.protected = false;
+        spec.origins = spec.origins.of_copy();
         spec.passive = !query.active && is_passive(app, &spec);
         limits.confine_copy(&caller.scope, &mut spec);
         // A snapshot may be from before the VM was on Ceph.

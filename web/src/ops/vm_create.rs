@@ -47,6 +47,7 @@ use waifud_model::{
     node::Platform,
     placement::{self, Candidate, Decision},
     reject::Reject,
+    safety::{Origin, Origins},
     scope::Scope,
     settings,
     template::{ImageFormat, TemplateVersion},
@@ -223,9 +224,12 @@ async fn decide(
     }
     let need = Need { starts: request.start, takes_address: request.address.is_none(), planned, ..Need::default() };
     let (mut candidates, nodes) = candidates::all(app, &plan.spec, need).await?;
-    // A new VM has no replica.
+    // A new VM gets a replica only by a rule.
+    let rules = app.consensus.read(|view| view.settings()).await?.safety_rules;
+    let by_replica =
+        !request.job && rules.iter().any(|rule| rule.replica.is_some() && request.labels.contains_all(&rule.labels));
     for node in nodes.iter().filter(|_| !plan.spec.failover.is_manual()) {
-        let misfit = plan.spec.failover_misfit(&node.pools, false);
+        let misfit = plan.spec.failover_misfit(&node.pools, by_replica);
         candidates
             .iter_mut()
             .filter(|one| one.id == node.id)
@@ -338,8 +342,13 @@ fn plan(
             cloud_init: cloud_init_of(request),
             labels: request.labels.clone(),
             hardware,
+            origins: Origins { is_job: request.job, ..Origins::default() },
         } copied general from request
     };
+    spec.set_failover(request.failover);
+    if stated.failover.is_some() && app.consensus.check_level(level::FIFTH).is_ok() {
+        spec.origins.failover = Origin::Off;
+    }
     windows::spell_zone(app, &mut spec.hardware.time_zone)?;
     let mut warnings = Vec::from_iter(needs.and_then(|needs| needs.warning(&spec)));
     if is_windows {

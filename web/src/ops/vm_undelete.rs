@@ -66,6 +66,7 @@ pub(crate) async fn run(
     let is_beside = to.as_ref().is_some_and(|to| *to != name);
     let mut was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
     was.spec.passive |= is_beside && super::vm_copy::is_passive(app, &was.spec);
+    was.spec.origins = super::replica::origins_for_return(app, &was);
     let old_address = was.ip;
     let had = was.spec.hardware.devices.clone();
     let is_stopped = Vm { desired: Desired::Stopped, ..was.clone() };

@@ -24,7 +24,7 @@ pub(super) async fn targets(
     Query(query): Query<ScrapeTargetsQuery>,
 ) -> Result<Json<Vec<ScrapeTargets>>, Failure> {
     let (filter, all) = (filter_of(query.filter)?, PageQuery { limit: None, after: None });
-    let vms = list.matching(&app.consensus, &app.observed(), &caller, &filter, &all).await?.items;
+    let vms = list.matching(&app, &caller, &filter, &all).await?.items;
     let wanted =
         vms.iter().filter(|vm| vm.phase == Phase::Live && vm.desired == Desired::Running && vm.hardware.cluster_card);
     Ok(Json(wanted.map(|vm| target(vm, query.port.unwrap_or(PORT))).collect()))

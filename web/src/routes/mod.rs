@@ -103,6 +103,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(migration::restore))
         .routes(routes!(migration::cancel))
         .routes(routes!(replica::set, replica::delete))
+        .routes(routes!(replica::safety))
         .routes(routes!(cluster::status))
         .routes(routes!(power::last_reboot, power::reboot, power::cancel_reboot))
         .routes(routes!(settings::show, settings::of_cluster))

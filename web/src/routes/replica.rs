@@ -1,8 +1,8 @@
-//! The routes for replicas, and for the failover to them.
+//! The routes for replicas, for the failover to them, and for how safe that makes the VMs.
 
 use crate::{
     app::App,
-    auth::roles::VmOperator,
+    auth::roles::{Viewer, VmOperator},
     ops::{
         answer::{changed, vm_changed, with_warning},
         failover,
@@ -18,13 +18,13 @@ use crate::{
         vm_ref::VmRef,
     },
 };
-use axum::{extract::State, response::Response};
+use axum::{Json, extract::State, response::Response};
 use http::StatusCode;
 use waifud_api::{
     replica::{FailoverPlan, FailoverQuery, ReplicateQuery},
+    safety::{EndReplicaQuery, VmSafety},
     vm::Vm,
 };
-use waifud_control::placement::planned::Planned;
 
 /// Keep a copy of a VM's disks and snapshots on another node, or change how often it is brought up to date.
 #[utoipa::path(put, path = "/api/v1/vms/{name}/replica", tag = "vms", operation_id = "replicate_vm",
@@ -41,27 +41,32 @@ pub(super) async fn set(
 ) -> Result<Response, Failure> {
     let dry_run = query.dry_run;
     let mut planned = planned.only_if(dry_run);
-    let done = replica::set(&app, &caller.author(key), name, Some(query), expect, &mut planned).await?;
+    let done = replica::set(&app, &caller.author(key), name, query, expect, &mut planned).await?;
     let warning = replica::spread_warning(&app, &done.value).await?;
     let answer = with_warning(warning, vm_changed(StatusCode::OK, done));
     Ok(if dry_run { with_planned(&planned, answer) } else { answer })
 }
 
-/// Delete the replica of a VM.
+/// Delete the replica of a VM, or leave it to the safety rules.
 #[utoipa::path(delete, path = "/api/v1/vms/{name}/replica", tag = "vms", operation_id = "delete_replica",
-    params(("name" = String, Path)),
+    params(("name" = String, Path), EndReplicaQuery),
     responses((status = 200, body = Vm)))]
 pub(super) async fn delete(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
     name: VmRef,
+    Query(query): Query<EndReplicaQuery>,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(
-        StatusCode::OK,
-        replica::set(&app, &caller.author(key), name, None, expect, &mut Planned::default()).await?,
-    ))
+    Ok(vm_changed(StatusCode::OK, replica::end(&app, &caller.author(key), name, query, expect).await?))
+}
+
+/// Show for each VM what it would lose if its node died now, who would start it, and what to do.
+#[utoipa::path(get, path = "/api/v1/safety", tag = "vms", operation_id = "show_safety",
+    responses((status = 200, body = Vec<VmSafety>)))]
+pub(super) async fn safety(Viewer(caller): Viewer, State(app): State<App>) -> Result<Json<Vec<VmSafety>>, Failure> {
+    Ok(Json(waifud_control::safety::view::all(&app, &caller.scope).await?))
 }
 
 /// Start a VM without its node, from its replica or from Ceph. A replica lacks what the guest wrote since the last round.

@@ -55,7 +55,7 @@ pub(super) async fn list(
         conditional::tag_whole(response.headers_mut(), &tag);
         return Ok(response);
     }
-    Ok(part(list.matching(&app.consensus, &app.observed(), &caller, &filter, &page).await?))
+    Ok(part(list.matching(&app, &caller, &filter, &page).await?))
 }
 
 /// Create a VM. With `dry_run`, the answer only shows where it would be placed.

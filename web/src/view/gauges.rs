@@ -41,6 +41,10 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
         periodic: app.periodic.last_rounds(),
         ..Gauges::default()
     };
+    let own = records.vms().filter(|vm| vm.node == app.node && vm.phase == waifud_model::vm::Phase::Live);
+    let own = Vec::from_iter(own.filter(|vm| scope.has(&vm.spec.labels)));
+    let short = waifud_control::safety::shortfall::alarming(app, own).await?;
+    gauges.short = short.iter().map(|vm| vm.name.to_string()).collect();
     for vm in records.vms() {
         let seen = view::vm_status(vm, &observed);
         let state = if seen.silent.is_some() { VmState::Unknown } else { seen.state };

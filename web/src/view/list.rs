@@ -26,8 +26,10 @@ use waifud_consensus::{
     state::{ReadError, View, VmBrief},
 };
 use waifud_control::{
+    Control,
     error::ControlError,
     ports::Observed,
+    safety,
     view::vm::{merge_brief, node_names},
 };
 use waifud_model::{
@@ -112,19 +114,24 @@ impl VmList {
     /// One page of the VMs that the caller sees and that match a filter, ordered by name.
     pub(crate) async fn matching(
         &self,
-        consensus: &Handle,
-        observed: &Observed,
+        control: &Control,
         caller: &Caller,
         filter: &Filter,
         page: &PageQuery<VmName>,
     ) -> Result<Page<wire::Vm>, Failure> {
-        let records = self.records(consensus).await?;
+        let (records, observed) = (self.records(&control.consensus).await?, control.observed());
+        let lines =
+            if filter.asks_for_safety() { safety::view::all(control, &caller.scope).await? } else { Vec::new() };
+        let safety: BTreeMap<_, _> = lines.into_iter().map(|line| (line.id, line.state)).collect();
         let hidden = records.vms().filter(|vm| !caller.scope.has(&vm.spec.labels)).map(|vm| vm.name.clone()).collect();
-        let shown = records.shown(observed, DocumentAccess::of(caller)).map(|mut vm| {
+        let shown = records.shown(&observed, DocumentAccess::of(caller)).map(|mut vm| {
             super::start_order::leave_out(&mut vm, &hidden);
             vm
         });
-        Ok(Page::of(shown.filter(|vm| caller.scope.has(&vm.labels) && filter.matches(vm)), page))
+        Ok(Page::of(
+            shown.filter(|vm| caller.scope.has(&vm.labels) && filter.matches(vm, safety.get(&vm.id).copied())),
+            page,
+        ))
     }
 }
 

@@ -44,6 +44,9 @@ fn examples(issuer: &str) -> Vec<Example> {
         "cloud_init" => (json!({ "user_data": "#cloud-config\n{}\n" }), json!({ "vendor_data": "#!/bin/sh\n" })),
         "peer" => (json!({ "name": "laptop", "key": key('B') }), json!({ "key": key('C') })),
         "storage_access" => (json!({ "storage": "ceph", "labels": { "team": "web" } }), Value::Null),
+        "safety_rule" => {
+            (json!({ "labels": { "env": "prod" }, "replica": "1m" }), json!({ "replica": "10s", "max_loss": "1m" }))
+        }
         "backup_target" => (
             json!({ "name": "nas", "location": "/empty/a", "password": "s3cret-1", "user": "me", "secret": "s3cret-2" }),
             json!({ "rate": "1M", "secret": "s3cret-3" }),

@@ -135,6 +135,7 @@ const OPERATIONS: [(&str, &str, Rule); 189] = [
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
     ("get", "/api/v1/backups", Rule::Lists),
     ("get", "/api/v1/backup-status", Rule::Lists),
+    ("get", "/api/v1/safety", Rule::Lists),
     ("get", "/api/v1/backups/{id}", Rule::Forbidden),
     ("delete", "/api/v1/backups/{id}", Rule::Backups),
     ("post", "/api/v1/backups/{id}/verify", Rule::Forbidden),

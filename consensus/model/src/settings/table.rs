@@ -52,7 +52,8 @@ macro_rules! vm_settings {
                 }
                 /// `automatic` lets another node start it when its node is lost. It needs a replica, or all disks on
                 /// Ceph. With a replica, the last writes are lost, and its guest is cut off the network 20 seconds after
-                /// its node loses the others. The default is `manual`.
+                /// its node loses the others. It is `manual` unless a safety rule covers the VM. A request with `manual` wins
+                /// over the rules, and one with `default` returns to them.
                 failover {
                     type: $crate::failover::FailoverPolicy, json: String,
                     default: $crate::failover::FailoverPolicy::Manual, takes: AtOnce, scoped: Free,
@@ -67,7 +68,7 @@ macro_rules! vm_settings {
                     omitted: "waifud_model::settings::is_blank", optional: BASE,
                 }
                 /// The most writes that an automatic failover to its replica may lose, as a time such as `5m`. The default
-                /// is twice the time between two rounds, and 80 seconds.
+                /// is that of its safety rules, or twice the time between two rounds and 80 seconds.
                 max_loss {
                     type: $crate::lease::MaxLoss, json: String,
                     default: Default::default(), takes: AtOnce, scoped: Free,

@@ -1,6 +1,6 @@
 //! What all schedules of a VM come to: when it is due, and what is kept.
 
-use super::{At, Interval, Keep, Schedule, ScheduleError, Times, times::local};
+use super::{At, Interval, Keep, Schedule, ScheduleError, ScheduleTarget, Times, times::local};
 use crate::{
     backup::{BackupSchedule, BootTimes},
     hardware::TimeZone,
@@ -64,6 +64,7 @@ impl Schedules {
 
     fn covering(&self, vm: Option<&Vm>) -> impl Iterator<Item = &BackupSchedule> {
         self.backups.iter().filter(move |schedule| match (&schedule.vms, vm) {
+            (Some(ScheduleTarget::Labels(_)), Some(vm)) if vm.is_job() => false,
             (Some(vms), Some(vm)) => vms.includes(vm),
             (vms, vm) => vms.is_none() && vm.is_none(),
         })

@@ -22,7 +22,7 @@ pub(super) fn fail_over(
     &CephFailover { vm: id, to, epoch, by, expect }: &CephFailover,
 ) -> Result<Vm, Stop> {
     match by {
-        FailoverPolicy::Manual => work.caller.at_least(Role::Operator)?,
+        FailoverPolicy::Manual | FailoverPolicy::ByRules => work.caller.at_least(Role::Operator)?,
         FailoverPolicy::Automatic => work.caller.owner(to)?,
     }
     let mut moving = rule::may_fail_over(work.view, id, to, (!by.is_manual()).then_some(work.now), Some(expect))?;

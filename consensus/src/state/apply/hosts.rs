@@ -10,6 +10,7 @@ use waifud_model::{
     event::{EventKind, Subject},
     host::HostCommand,
     ids::NodeId,
+    time::with_unit,
     token::Role,
 };
 
@@ -59,7 +60,10 @@ fn configure(work: &mut Work<'_>, only: Option<NodeId>, change: &SettingsChange)
     }
     if only.is_none() {
         let changes = differences(old.overcommit).diff("time_zone", &old.time_zone, &time_zone);
-        rows::named::put(work.db, &ClusterSettings { time_zone, overcommit: change.applied(old.overcommit), ..old })?;
+        let (before, heal_after) = (with_unit(old.heal_after()), change.heal_after.or(old.heal_after));
+        let new = ClusterSettings { time_zone, overcommit: change.applied(old.overcommit), heal_after, ..old };
+        let changes = changes.diff("heal_after", &before, &with_unit(new.heal_after()));
+        rows::named::put(work.db, &new)?;
         work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     }
     Ok(())

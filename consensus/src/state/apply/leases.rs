@@ -36,7 +36,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &LeaseCommand) -> Result<Vm, S
             if number < vm.last_lease() {
                 bad("lease", OUTDATED)?;
             }
-            let why = migrations::cut(why);
+            let why = rules::migrations::cut(why);
             let old = vm.moves.lease.take().unwrap_or(Lease { number, standing: Standing::Held, since: work.now });
             let ended = Lease { number, ..old }.ended(Standing::Ended(why.to_owned()), work.now);
             vm.moves.lease = (!vm.spec.failover.is_manual()).then_some(ended);

@@ -4,7 +4,10 @@ use super::{
     super::{
         events::Changes,
         rows::{self, named},
-        rules::{self, migrations as rule},
+        rules::{
+            self,
+            migrations::{self as rule, cut},
+        },
         stop::Stop,
     },
     Work, failovers, leases, nodes, reboots, replicas,
@@ -22,9 +25,6 @@ use waifud_model::{
     token::Role,
     vm::Vm,
 };
-
-/// The longest stored reason, in bytes.
-const REASON_MAX: usize = 1 << 10;
 
 pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<Reply, Stop> {
     let vm = match command {
@@ -82,10 +82,6 @@ pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<R
         }
     };
     Ok(Reply::Vm(Box::new(vm)))
-}
-
-pub(super) fn cut(reason: &str) -> &str {
-    &reason[..reason.floor_char_boundary(REASON_MAX)]
 }
 
 /// Nodes find out from these changes how a move has ended.

@@ -25,6 +25,7 @@ mod reboots;
 mod replicas;
 mod reports;
 mod restores;
+mod safety;
 mod sessions;
 mod sso;
 mod storage;
@@ -205,6 +206,7 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::Storage(command) => storage::apply(work, command),
         Command::Backup(command) => backups::apply(work, command),
         Command::Migration(command) => migrations::apply(work, command),
+        Command::Safety(command) => safety::apply(work, command),
         Command::Host(command) => hosts::apply(work, command),
         Command::Forward(command) => forwards::apply(work, command),
         Command::Rule(command) => firewall::apply(work, command),

@@ -31,7 +31,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &RebootCommand) -> Result<(), 
             if !reboot.is_running() {
                 bad("reboot", "it has ended")?;
             }
-            let why = migrations::cut(why);
+            let why = rules::migrations::cut(why);
             reboot.stopped = Some(why.to_owned());
             restore(work, &mut reboot)?;
             named::put(work.db, &reboot)?;

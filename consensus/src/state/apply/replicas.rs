@@ -15,8 +15,10 @@ use waifud_model::{
     failover::{Failover, FailoverPolicy},
     ids::{Generation, NodeId, TaskId, VmId},
     lease::Standing,
+    level::FIFTH,
     migration::Moves,
     replica::{Point, Replica},
+    safety::ReplicaOrigin,
     token::Role,
     vm::Vm,
 };
@@ -28,10 +30,11 @@ pub(super) fn set(
     expect: Option<Generation>,
 ) -> Result<Vm, Stop> {
     work.caller.at_least(Role::Operator)?;
-    let vm = rule::may_set(work.view, id, replica, expect)?;
+    let mut vm = rule::may_set(work.view, id, replica, expect)?;
     let stays = place(vm.moves.replica.as_ref()) == place(replica);
     let next = if stays { vm.moves.next_replica.clone() } else { None };
-    write(work, vm, [replica.cloned(), next], Changes::none())
+    let changes = take_from_rules(work, &mut vm, replica);
+    write(work, vm, [replica.cloned(), next], changes)
 }
 
 pub(super) fn relocate(
@@ -41,9 +44,38 @@ pub(super) fn relocate(
     expect: Option<Generation>,
 ) -> Result<Vm, Stop> {
     work.caller.at_least(Role::Operator)?;
-    let vm = rule::may_set(work.view, id, Some(wanted), expect)?;
+    let mut vm = rule::may_set(work.view, id, Some(wanted), expect)?;
     let replicas = wanted.beside(vm.moves.replica.as_ref());
-    write(work, vm, replicas, Changes::none())
+    let changes = take_from_rules(work, &mut vm, Some(wanted));
+    vm.moves.is_healing = false;
+    write(work, vm, replicas, changes)
+}
+
+/// Notes that a person has set this replica, or none. One that a rule asks for stays the rule's if it is only moved or compared.
+fn take_from_rules(work: &Work<'_>, vm: &mut Vm, new: Option<&Replica>) -> Changes {
+    if work.level < FIFTH {
+        return Changes::none();
+    }
+    let before = vm.clone();
+    let keeps_terms = vm.moves.replica.as_ref().zip(new).is_some_and(|(old, new)| old.every == new.every && old != new);
+    vm.spec.origins.replica = match vm.spec.origins.replica {
+        _ if new.is_none() => ReplicaOrigin::Off,
+        ReplicaOrigin::Rule if keeps_terms => ReplicaOrigin::Rule,
+        _ => ReplicaOrigin::Own,
+    };
+    vm.moves.unmet = None;
+    // The end of a replica says enough.
+    if new.is_none() && before.moves.replica.is_some() { Changes::none() } else { origin_changes(&before, vm) }
+}
+
+pub(super) fn origin_changes(before: &Vm, after: &Vm) -> Changes {
+    let word = |vm: &Vm| match vm.spec.origins.replica {
+        ReplicaOrigin::Own | ReplicaOrigin::Awaited(_) => "own",
+        ReplicaOrigin::Off => "off",
+        ReplicaOrigin::Rule => "rule",
+        ReplicaOrigin::Ended(_) => "ended rule",
+    };
+    Changes::none().diff("origin_of_replica", &word(before), &word(after))
 }
 
 pub(super) fn switch(work: &mut Work<'_>, id: VmId, next: TaskId) -> Result<Vm, Stop> {
@@ -53,6 +85,9 @@ pub(super) fn switch(work: &mut Work<'_>, id: VmId, next: TaskId) -> Result<Vm, 
     let before = vm.generation;
     vm.generation = before.next();
     let changes = Changes::none().diff("generation", &before, &vm.generation);
+    // Nobody has asked to delete a replica that was lost, so its node keeps it for a while.
+    let lost = vm.moves.replica.as_ref().filter(|_| vm.moves.is_healing);
+    let changes = lost.into_iter().fold(changes, |changes, lost| changes.set("surplus", lost.id));
     let next = vm.moves.next_replica.clone();
     write(work, vm, [next, None], changes)
 }
@@ -75,11 +110,17 @@ fn next_changes(before: Option<&Replica>, after: &Moves) -> Changes {
 }
 
 /// Gives a VM its present and its next replica, which have the same settings.
-fn write(work: &mut Work<'_>, mut vm: Vm, [new, next]: [Option<Replica>; 2], more: Changes) -> Result<Vm, Stop> {
+pub(super) fn write(
+    work: &mut Work<'_>,
+    mut vm: Vm,
+    [new, next]: [Option<Replica>; 2],
+    more: Changes,
+) -> Result<Vm, Stop> {
     let allocation = vm.allocation();
     let old = std::mem::replace(&mut vm.moves.replica, new.clone());
     let next = next.zip(new.as_ref()).map(|(next, new)| next.with_settings_of(new));
     let old_next = std::mem::replace(&mut vm.moves.next_replica, next);
+    vm.moves.is_healing &= vm.moves.next_replica.is_some();
     let more = next_changes(old_next.as_ref(), &vm.moves).and(more);
     let is_replaced = place(old.as_ref()) != place(new.as_ref());
     if is_replaced {
@@ -126,7 +167,7 @@ pub(super) fn fail_over(
     let [from, to] = [&edit.before, &edit.after].map(|vm| rules::nodes::find(work.view, vm.node));
     let by = if lost.is_some() { FailoverPolicy::Automatic } else { FailoverPolicy::Manual };
     let back = work.now.since(point.at).as_secs();
-    let manual_loss = (work.level >= waifud_model::level::FIFTH).then(|| u32::try_from(back).unwrap_or(u32::MAX));
+    let manual_loss = (work.level >= FIFTH).then(|| u32::try_from(back).unwrap_or(u32::MAX));
     let failover = Failover { at: work.now, from: from?.name, by, lost: lost.or(manual_loss) };
     edit.after.moves.lease = edit.before.moves.lease.clone().map(|lease| match lease.standing {
         Standing::Held => lease.ended(Standing::TakenOver, work.now),
@@ -148,7 +189,10 @@ pub(super) fn fail_over(
 /// For a node that is removed.
 pub(super) fn forget_node(work: &mut Work<'_>, node: NodeId) -> Result<(), Stop> {
     for brief in work.view.vms_brief()?.iter().filter(|brief| brief.vm.any_replica_on(node).is_some()) {
-        let vm = rules::vms::find(work.view, brief.vm.id)?;
+        let mut vm = rules::vms::find(work.view, brief.vm.id)?;
+        if work.level >= FIFTH {
+            vm.spec.origins = vm.origins_without_replica();
+        }
         let other = vm.moves.replica.iter().chain(&vm.moves.next_replica).find(|replica| replica.node != node).cloned();
         write(work, vm, [other, None], Changes::none())?;
     }

@@ -24,7 +24,7 @@ const BEGINNINGS: [&str; 3] = ["create_vm", "import_vm", "adopt_vm"];
 const HAD_DISKS: [&str; 3] = ["create_backup", "restore_backup", "adopt_vm"];
 
 /// The fields in events of a VM that are not part of its record.
-const BESIDE_THE_RECORD: [&str; 19] = [
+const BESIDE_THE_RECORD: [&str; 22] = [
     "snapshot",
     "schedule",
     "retention",
@@ -41,6 +41,9 @@ const BESIDE_THE_RECORD: [&str; 19] = [
     "comparisons",
     "ended",
     "next_replica",
+    "surplus",
+    "origin_of_replica",
+    "unmet",
     "lease",
     "unprotected",
     "forward",

@@ -18,8 +18,20 @@ use waifud_model::{
 };
 
 /// Parts of the names of commands whose events a scope sees only for its own VMs.
-const OF_ANY_VM: [&str; 11] =
-    ["backup", "device", "disk", "forward", "net_rules", "notify", "prune", "retention", "schedule", "sheet", "sso"];
+const OF_ANY_VM: [&str; 12] = [
+    "backup",
+    "device",
+    "disk",
+    "forward",
+    "net_rules",
+    "notify",
+    "prune",
+    "retention",
+    "safety_rule",
+    "schedule",
+    "sheet",
+    "sso",
+];
 
 /// Checks many events, but each object only once.
 pub(super) struct Visibility<'a> {

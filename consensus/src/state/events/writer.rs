@@ -252,6 +252,10 @@ impl Changes {
         self
     }
 
+    pub(in crate::state) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(in crate::state) fn into_inner(self) -> Vec<Change> {
         self.0
     }

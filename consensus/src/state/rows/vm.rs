@@ -20,6 +20,7 @@ use waifud_model::{
     labels::Labels,
     migration::Moves,
     name::{TemplateName, VmName},
+    safety::Origins,
     storage::DiskHistory,
     time::Timestamp,
     vm::{Allocation, ImageRef, Mac, Vm, VmSpec},
@@ -48,6 +49,8 @@ waifud_model::vm_struct! {
         stored(upkeep)
         {
             hardware: Hardware,
+            #[serde(default, skip_serializing_if = "Origins::is_empty")]
+            origins: Origins,
             disk_life: u32,
             reboots: u32,
             grace: Option<u32>,
@@ -117,7 +120,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     let labels = more.labels;
     let hardware = more.hardware;
     let spec = vm_value! {
-        VmSpec { cpus, memory, disk, image, cloud_init, labels, hardware, } copied general from more
+        VmSpec { cpus, memory, disk, image, cloud_init, labels, hardware, origins: more.origins, } copied general from more
     };
     let More { disk_life, reboots, grace, power_at, delete_now, removal, history, moves, cd_boot, expiry, .. } = more;
     let vm = Vm {
@@ -212,6 +215,7 @@ fn more(vm: &Vm) -> Result<Vec<u8>, Stop> {
             ssh_keys, datasource, imds,
             labels: spec.labels.clone(),
             hardware: spec.hardware.clone(),
+            origins: spec.origins,
             disk_life: vm.disk_life,
             reboots: vm.reboots,
             grace: vm.grace,

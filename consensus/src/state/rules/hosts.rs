@@ -7,6 +7,7 @@ use waifud_model::{
     ids::NodeId,
     name::{DeviceName, Names, PoolName},
     node::Node,
+    safety::HEAL_AFTER_RANGE,
 };
 
 /// A name that VMs have may get another source of the same kind, for a card or a stick that was replaced.
@@ -60,6 +61,9 @@ pub(in crate::state) fn may_configure(
     }
     if change.time_zone.as_ref().is_some_and(|zone| only.is_some() || zone.is_none()) {
         bad("time_zone", "give the name of a zone, for the whole cluster")?;
+    }
+    if change.heal_after.is_some_and(|seconds| only.is_some() || !HEAL_AFTER_RANGE.contains(&seconds)) {
+        bad("heal_after", "give a time from 30s to 30d, for the whole cluster")?;
     }
     let nodes = only.map_or_else(|| Ok(view.nodes()?), |id| nodes::find(view, id).map(|node| vec![node]))?;
     // After that, no start would be refused.

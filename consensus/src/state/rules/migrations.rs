@@ -8,6 +8,13 @@ use waifud_model::{
     vm::Vm,
 };
 
+/// The longest stored reason, in bytes.
+const REASON_MAX: usize = 1 << 10;
+
+pub(in crate::state) fn cut(reason: &str) -> &str {
+    &reason[..reason.floor_char_boundary(REASON_MAX)]
+}
+
 /// Whether a VM may begin any move.
 pub(in crate::state) fn may_leave(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {
     let vm = vms::find_changeable(view, id, expect)?;

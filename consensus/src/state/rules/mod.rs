@@ -27,6 +27,7 @@ pub(super) mod power;
 pub(super) mod replicas;
 pub(super) mod reports;
 pub(super) mod restores;
+pub(super) mod safety;
 pub(super) mod scope;
 pub(super) mod scoped_backups;
 pub(super) mod sessions;

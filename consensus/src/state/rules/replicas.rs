@@ -7,7 +7,7 @@ use super::{
     vms::{self, Edit},
 };
 use waifud_model::{
-    ids::{Generation, TaskId, VmId},
+    ids::{Generation, NodeId, TaskId, VmId},
     migration::Moves,
     node::Node,
     reject::Reject,
@@ -47,12 +47,17 @@ pub(in crate::state) fn may_set(
         }
         _ => {}
     }
+    may_begin(view, &vm, replica.node).map(|()| vm)
+}
+
+/// Whether a node that has no replica of a VM may get one.
+pub(super) fn may_begin(view: View<'_>, vm: &Vm, node: NodeId) -> Result<(), RuleError> {
     imports::all_in_pools(&vm.spec)?;
-    let node = nodes::find(view, replica.node)?;
+    let node = nodes::find(view, node)?;
     if node.cordoned {
         return Err(Reject::Cordoned(node.id).into());
     }
-    fits(view, [&nodes::find(view, vm.node)?, &node], id, &vm.spec, None).map(|()| vm)
+    fits(view, [&nodes::find(view, vm.node)?, &node], vm.id, &vm.spec, None)
 }
 
 /// Whether this next replica may replace the present one.

@@ -40,6 +40,7 @@ pub(super) fn inherit_protection(
     let owner = nodes::find(view, new.node)?;
     new.spec.passive = old.spec.passive;
     new.spec.max_loss = old.spec.max_loss;
+    new.spec.origins = old.origins_without_replica();
     new.spec.failover = FailoverPolicy::Manual;
     if let Some(replica) = replica.filter(|replica| replica.node != new.node && EVERY.contains(&replica.every))
         && let Some(node) = view.node(replica.node)?.filter(|node| !node.cordoned)
@@ -53,7 +54,7 @@ pub(super) fn inherit_protection(
             Err(error) => return Err(error),
         }
     }
-    // As a VM that loses its replica, it keeps the setting without one. The doctor then reports it as unprotected.
+    // As a VM that loses its replica, it keeps the setting until it has another one.
     let by_replica = !old.spec.is_on_ceph(&nodes::find(view, old.node)?.pools);
     let wanted = VmSpec { failover: old.spec.failover, ..new.spec.clone() };
     if wanted.failover_misfit(&owner.pools, by_replica).is_none() {

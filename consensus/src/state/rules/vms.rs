@@ -11,11 +11,14 @@ use waifud_model::{
     change::{self, Patch, VmChange},
     command::CreateVm,
     digest::Blake3,
+    failover::FailoverPolicy,
     ids::{Generation, NodeId, VmId},
+    level::FIFTH,
     name::VmName,
     network,
     node::Node,
     reject::Reject,
+    safety::Origin,
     storage::{DiskSet, Identity},
     time::Timestamp,
     vm::{ImageRef, Mac, Phase, Vm},
@@ -142,7 +145,10 @@ pub(in crate::state) fn may_change(
     expect: Option<Generation>,
 ) -> Result<Edit, RuleError> {
     let before = find_changeable(view, id, expect)?;
-    let spec = change.applied(&before)?;
+    let mut spec = change.applied(&before)?;
+    if change.failover == Some(FailoverPolicy::Manual) && view.cluster()?.is_some_and(|it| it.feature_level >= FIFTH) {
+        spec.origins.failover = Origin::Off;
+    }
     if before.spec.hardware.cluster_card && !spec.hardware.cluster_card {
         forwards::has_none(view, &before)?;
     }

@@ -37,6 +37,11 @@ impl View<'_> {
         Ok(is_deleted || self.events_of(vm)?.iter().any(|event| has(event, "ended", id)))
     }
 
+    /// Whether this replica has ended because its node was lost, and another one was complete.
+    pub fn is_replica_surplus(&self, vm: VmId, id: TaskId) -> Result<bool, ReadError> {
+        Ok(self.events_of(vm)?.iter().any(|event| has(event, "surplus", id)))
+    }
+
     pub(in crate::state) fn has_moved(&self, vm: VmId) -> Result<bool, ReadError> {
         let is_move =
             |event: &Event| has(event, "migration", MigrationPhase::Switched) || event.command == "fail_over_vm";

@@ -321,7 +321,12 @@ impl Reference {
             Command::Storage(command) => self.storage_command(command),
             Command::Backup(command) => self.backup_command(command),
             Command::Migration(command) => self.move_command(command),
-            Command::Host(_) | Command::Forward(_) | Command::Rule(_) | Command::ExpireVm { .. } | Command::Sso(_) => {
+            Command::Host(_)
+            | Command::Forward(_)
+            | Command::Rule(_)
+            | Command::ExpireVm { .. }
+            | Command::Sso(_)
+            | Command::Safety(_) => {
                 unreachable!("a file of its own tests these")
             }
             Command::ChangeTemplateVersion(change) => self.change_version(change),
@@ -348,6 +353,7 @@ impl Reference {
             | Command::Forward(_)
             | Command::Rule(_)
             | Command::Sso(_)
+            | Command::Safety(_)
             | Command::ExpireVm { .. } => return Ok(()),
             Command::Backup(command) => (backups::role(command), None),
             Command::Migration(command) => self.move_permission(command)?,

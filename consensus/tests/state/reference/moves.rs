@@ -15,6 +15,7 @@ use waifud_model::{
     node::Node,
     reject::Reject,
     replica::Replica,
+    safety::ReplicaOrigin,
     token::Role,
     vm::{Desired, Vm},
 };
@@ -193,8 +194,15 @@ impl Reference {
             }
             _ => {}
         }
+        if self.records_origins() {
+            vm.spec.origins.replica = if new.is_some() { ReplicaOrigin::Own } else { ReplicaOrigin::Off };
+        }
         vm.moves.replica = new;
         Ok(vm)
+    }
+
+    pub(super) fn records_origins(&self) -> bool {
+        self.state.cluster.iter().any(|cluster| cluster.feature_level >= 5)
     }
 
     fn fail_over_on_ceph(&mut self, &CephFailover { vm, to, epoch, by, expect }: &CephFailover) -> Result<Vm, Reject> {

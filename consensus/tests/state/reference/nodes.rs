@@ -94,7 +94,9 @@ impl Reference {
         let mut replicated: Vec<Vm> = self.state.vms.values().filter(|vm| vm.has_replica_on(id)).cloned().collect();
         replicated.sort_by_key(|vm| vm.name.clone());
         for mut vm in replicated {
-            vm.moves.replica = None;
+            if let Some(lost) = vm.moves.replica.take().filter(|_| self.records_origins()) {
+                vm.spec.origins.replica = waifud_model::safety::ReplicaOrigin::Awaited(lost.every);
+            }
             self.end_lease(&mut vm, "it has no replica");
             self.put(vm, EventKind::Changed);
         }

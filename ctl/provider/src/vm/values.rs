@@ -15,6 +15,7 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use waifuctl::managed::{self, Error, GOALS};
 use waifud_api::{
     document::{Size, VmDocument},
+    safety::{DEFAULT, Origins},
     setting::VmSetting,
     user_data::UserDataInfo,
     vm::{TemplateRef, Vm},
@@ -152,7 +153,9 @@ fn observed(vm: &Vm) -> Object {
         .disks
         .keys()
         .map(|disk| (disk.as_str(), json!(hardware.disk_pools.get(disk).cloned().unwrap_or_default())));
-    let replica = vm.status.replica.as_ref();
+    let (replica, every) = (vm.status.replica.as_ref(), vm.own_safety().replica.flatten());
+    // With the value itself, a configuration that has the same one would never become the VM's own setting.
+    let of_rule = |field| vm.is_by_rule(field).then(|| DEFAULT.to_owned());
     let translated = object(json!({
         "id": vm.guest_id,
         "vm_id": vm.id,
@@ -167,7 +170,9 @@ fn observed(vm: &Vm) -> Object {
         "disk": Size(vm.disk),
         "disks": disks.collect::<Value>(),
         "disk_pools": pools.collect::<Value>(),
-        "replica_every": replica.map(|replica| format!("{}s", replica.every)),
+        "replica_every": of_rule(Origins::REPLICA).or(every.map(|every| format!("{every}s"))),
+        "failover": of_rule(Origins::FAILOVER),
+        "max_loss": of_rule(Origins::MAX_LOSS),
         "replica_node": replica.map(|replica| &replica.node),
         "user_data": vm.user_data.as_ref().map(digest),
         "network_config": vm.network_config.as_ref().map(digest),

@@ -181,7 +181,7 @@ fn replica_is_managed_only_if_the_document_names_it() {
     let replica = |vm: &Vm, lines| {
         compare(&document(&format!("template: debian-12\n{lines}")), vm)
             .replica
-            .map(|wanted| wanted.map(|query| (query.every, query.to)))
+            .map(|wanted| if let ReplicaChange::Set(query) = wanted { Some((query.every, query.to)) } else { None })
     };
     assert_eq!(replica(&vm, "replica_every: 5m\nreplica_node: n7"), Some(Some((Some(300), "n7".parse().ok()))));
     assert_eq!([replica(&vm, ""), replica(&vm, "replica_every: null")], [None, None]);
@@ -192,4 +192,28 @@ fn replica_is_managed_only_if_the_document_names_it() {
     assert_eq!([replica(&vm, ""), replica(&vm, "replica_every: 300s\nreplica_node: n7")], [None, None]);
     assert_eq!(replica(&vm, "replica_every: 1m\nreplica_node: n7"), Some(Some((Some(60), None))));
     assert_eq!(replica(&vm, "replica_every: null"), Some(None));
+}
+
+#[test]
+fn what_a_rule_has_given_is_no_difference() {
+    let differences = |vm: &Vm, lines, records_off| {
+        let fields = compare_in(&document(&format!("template: debian-12\n{lines}")), vm, records_off).fields;
+        Vec::from_iter(fields.into_iter().map(|field| field.field)).join(" ")
+    };
+    let (defaults, off) =
+        ("replica_every: default\nfailover: default\nmax_loss: default", "replica_every: null\nfailover: manual");
+    let mut vm = crate::views::vm::tests::vm();
+    assert_eq!([defaults, off].map(|lines| differences(&vm, lines, false)), ["", ""]);
+    assert_eq!(differences(&vm, off, true), "failover replica_every", "or a later rule would switch them on");
+
+    (vm.failover, vm.max_loss) = ("automatic".parse().unwrap(), "5m".parse().unwrap());
+    vm.status.replica = serde_json::from_str(r#"{"node": "n8", "every": 60}"#).unwrap();
+    let same = "replica_every: 1m\nfailover: automatic\nmax_loss: 5m";
+    let all = "failover max_loss replica_every";
+    assert_eq!([defaults, same].map(|lines| differences(&vm, lines, true)), [all, ""]);
+
+    vm.status.origins = serde_json::from_str(r#"{"by_rule": ["replica_every", "failover", "max_loss"]}"#).unwrap();
+    assert_eq!([defaults, same, off].map(|lines| differences(&vm, lines, false)), ["", all, "failover replica_every"]);
+    let exported = waifud_api::document::describe_vm(&vm, None, &[], 5);
+    assert_eq!((exported.replica_every, exported.failover, exported.max_loss), (None, None, None));
 }

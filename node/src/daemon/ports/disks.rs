@@ -68,7 +68,10 @@ impl NodeDisks {
                 standing: HostDisk::UNCLAIMED.to_owned(),
                 vm_id: departure.vm,
                 vm: Some(departure.name.clone()),
-                why: Some(format!("the copy of VM {} from before it moved to another node{snapshots}", departure.name)),
+                why: Some(format!(
+                    "the copy of VM {} from before it or its replica moved to another node{snapshots}",
+                    departure.name
+                )),
                 deleted_at: None,
                 labels: Default::default(),
                 kept_seconds: (!departure.has_snapshots).then(|| self.left(departure.run_time, run_time).as_secs()),

@@ -81,8 +81,15 @@ impl Migrator {
             let is_needed = view.vm(id)?.is_some_and(|vm| vm.node == me || vm.any_replica_on(me).is_some());
             Ok(!is_needed && view.has_replica_ended(id, replica)?)
         });
-        if !has_more && has_ended.await? {
-            jobs.sync_state().await?;
+        if has_more || !has_ended.await? {
+            return Ok(false);
+        }
+        jobs.sync_state().await?;
+        let is_surplus = jobs.consensus.read(move |view| view.is_replica_surplus(id, replica)).await?;
+        if let Some(vm) = record.filter(|_| is_surplus) {
+            jobs.pools.depart_as_replica(replica, (id, vm.last_name().clone())).await?;
+            tracing::info!(vm = %id, "set aside a replica that another node has got");
+        } else {
             jobs.pools.remove_replica(id).await?;
             tracing::info!(vm = %id, "deleted a replica");
         }

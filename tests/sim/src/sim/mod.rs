@@ -70,6 +70,8 @@ pub enum Product {
     Failovers,
     /// With one VM that fails over to its replica by itself.
     Leases,
+    /// VMs under a safety rule, whose lost replicas are replaced.
+    Healing,
     /// With two VMs that take turns with a disk of their host.
     Devices,
     /// With hosts that reboot in turn, and then shut down together.

@@ -4,6 +4,7 @@ use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     paths,
     replica::{FailoverPlan, FailoverQuery, ReplicateQuery},
+    safety::{EndReplicaQuery, VmSafety},
     vm::Vm,
 };
 use reqwest::Method;
@@ -18,8 +19,22 @@ impl Client {
 
     /// Deletes the replica of a VM.
     pub async fn delete_replica(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        let path = paths::vm(paths::VM_REPLICA, name);
+        self.end_replica(name, EndReplicaQuery::default()).await
+    }
+
+    /// Leaves the replica of a VM to the safety rules.
+    pub async fn reset_replica(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
+        self.end_replica(name, EndReplicaQuery { default: true }).await
+    }
+
+    async fn end_replica(&self, name: &VmName, query: EndReplicaQuery) -> Result<Answer<Vm>, ClientError> {
+        let path = paths::queried(&paths::vm(paths::VM_REPLICA, name), &query);
         self.answered(self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random())).await
+    }
+
+    /// How safe each VM is.
+    pub async fn safety(&self) -> Result<Answer<Vec<VmSafety>>, ClientError> {
+        self.get(paths::SAFETY).await
     }
 
     /// Starts a VM from its replica or from Ceph, or only plans that.

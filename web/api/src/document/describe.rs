@@ -26,7 +26,7 @@ macro_rules! export_plain {
 /// Describes a VM. `cloud_init` is its cloud-init data; without it the document leaves out user-data and network-config, so that `apply`
 /// does not change them. `templates` is used to decide whether the template's name needs a version, and the feature level what is a default.
 pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template], feature_level: u32) -> VmDocument {
-    let hardware = &vm.hardware;
+    let (hardware, own) = (&vm.hardware, vm.own_safety());
     let mut document = VmDocument::new(vm.name.clone(), selector(&vm.template, templates));
     document.running = match vm.desired {
         Desired::Running => Some(true),
@@ -34,7 +34,7 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
         // Documents cannot describe a paused VM. Without the field, `apply` leaves it paused.
         Desired::Paused => None,
     };
-    document.replica_every = vm.status.replica.as_ref().map(|replica| Some(format!("{}s", replica.every)));
+    document.replica_every = own.replica.map(|every| every.map(|every| format!("{every}s")));
     document.cpus = Some(vm.cpus);
     document.memory = Some(Size(vm.memory));
     document.memory_max = hardware.memory_max.map(|most| Some(Size(most)));
@@ -68,6 +68,7 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
     document.machine = None;
     document.labels = other(vm.labels.clone(), &Default::default());
     vm_setting_names! { (export_plain) { document, vm } general }
+    (document.failover, document.max_loss) = (own.is_automatic.map(|_| vm.failover), own.max_loss);
     document.ssh_keys = other(vm.ssh_keys.clone(), &Vec::new());
     document.datasource = other(vm.datasource, &Datasource::default());
     document.imds = other(vm.imds, &Imds::default());

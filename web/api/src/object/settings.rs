@@ -19,6 +19,9 @@ pub struct ClusterSpec {
     /// The disks in a pool may add up to so many times its capacity: 1 (the default) to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overcommit_disk: Option<u32>,
+    /// How long a replica's node must be lost before another node gets the replica: `30s` to `30d`. The default is `10m`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heal_after: Option<String>,
 }
 
 impl Kind for ClusterSpec {

@@ -13,6 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     cloud_init::{Datasource, Imds},
     expiry::Life,
+    failover::FailoverPolicy,
     forward::Ports,
     hardware::CpuModel,
     hardware::{GuestOs, MachineType},
@@ -115,6 +116,9 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub expires: Option<Life>,
+            /// It runs one job and is then deleted, so safety rules and backup schedules by label leave it out while it expires.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub job: bool,
             /// Whether to start it immediately; true by default.
             #[serde(default = "VmCreate::default_start")]
             pub start: bool,
@@ -135,6 +139,8 @@ pub struct StatedDefaults {
     pub generation_id: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtio_mem: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverPolicy>,
     /// The opposite for two fields that [`VmCreate`] always has: whether the request leaves `cpus` to the cluster.
     #[serde(skip)]
     pub leaves_cpus: bool,
@@ -152,6 +158,7 @@ impl StatedDefaults {
             multiqueue: self.multiqueue.filter(|is_on| !is_on),
             generation_id: self.generation_id.filter(|is_on| !is_on),
             virtio_mem: self.virtio_mem.filter(|is_on| !is_on),
+            failover: self.failover.filter(|policy| *policy == FailoverPolicy::Manual),
             ..self
         }
     }
@@ -163,6 +170,7 @@ impl StatedDefaults {
             multiqueue,
             generation_id,
             virtio_mem,
+            failover,
             cpus,
             memory,
             memory_max,
@@ -170,8 +178,17 @@ impl StatedDefaults {
         } = document;
         // A maximum of `null` is sent as the memory.
         let leaves_memory = memory.is_none() && memory_max != Some(None);
-        Self { machine, os, multiqueue, generation_id, virtio_mem, leaves_cpus: cpus.is_none(), leaves_memory }
-            .without_others()
+        Self {
+            machine,
+            os,
+            multiqueue,
+            generation_id,
+            virtio_mem,
+            failover,
+            leaves_cpus: cpus.is_none(),
+            leaves_memory,
+        }
+        .without_others()
     }
 }
 
@@ -201,6 +218,7 @@ impl VmCreate {
                 bridges: Vec::new(),
                 forwards: Vec::new(),
                 expires: None,
+                job: false,
                 start: Self::default_start(),
             } default all
         };
@@ -305,6 +323,6 @@ mod tests {
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `max_loss`, `outside`, `also_reaches`, `backup_without`, `passive`, `further_addresses`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `cluster_card`, `cpu_features`, `multiqueue`, `generation_id`, `virtio_mem`, `any_mac`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `forwards`, `expires`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `max_loss`, `outside`, `also_reaches`, `backup_without`, `passive`, `further_addresses`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `cluster_card`, `cpu_features`, `multiqueue`, `generation_id`, `virtio_mem`, `any_mac`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `forwards`, `expires`, `job`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

@@ -4,6 +4,7 @@ use crate::{
     agent::GuestAgent,
     migration::Migration,
     replica::{Protection, Replica},
+    safety::Origins,
     schema,
     time::Time,
 };
@@ -67,6 +68,9 @@ pub struct VmStatus {
     /// Present if its failover is automatic, unless it is on Ceph.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
+    /// Present if a safety rule has given it a value, or a person has switched one off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origins: Option<Origins>,
     /// How often the guest has crashed and was restarted since it last ran well. Lists omit this.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,

@@ -34,7 +34,7 @@ pub(super) fn failover_alert(vm: &Vm, owner: &NodeName, now: Timestamp) -> Optio
     Some(Alert { kind: FAILOVER.to_owned(), judge: Judge::OwnerOf(vm.id), part, subject, since: now })
 }
 
-pub(super) fn listed(names: &[String], most: usize) -> String {
+pub(crate) fn listed(names: &[String], most: usize) -> String {
     let more = (names.len() > most).then(|| format!("and {} more", names.len() - most));
     Vec::from_iter(names.iter().take(most).cloned().chain(more)).join(", ")
 }

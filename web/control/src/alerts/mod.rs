@@ -7,6 +7,8 @@ mod losses;
 mod problems;
 mod watch;
 
+pub(crate) use losses::listed;
+
 use super::propose::Author;
 use crate::{Control, error::ControlError, ports::Notifier};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -9,6 +9,7 @@ use crate::{
     error::ControlError,
     failover::replica::silenced,
     ports::{Diagnosis, DiskSpace, Observed, Outlook},
+    safety::shortfall::Situation,
     view::{self, quorum_status},
 };
 use std::{
@@ -118,6 +119,8 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
         all.host(&own);
         let backups: BTreeMap<_, _> = backups.iter().map(|status| (status.vm.as_ref(), status)).collect();
         own.iter().for_each(|vm| all.vm(vm, backups.get(&Some(&vm.name)).copied(), open));
+        let situation = Situation::read(control).await?;
+        own.iter().for_each(|vm| all.safety(vm, &situation));
     }
     control.observer.publish_failovers(all.outlooks);
     let is_mine = |judge: Judge| match judge {
@@ -356,6 +359,18 @@ impl Examination<'_> {
             self.outlooks.insert(vm.id, outlook);
         }
         self.unknown.insert(alert.key());
+    }
+
+    fn safety(&mut self, vm: &Vm, situation: &Situation<'_>) {
+        let Some(short) = situation.shortfall(vm) else { return };
+        let is_planned = vm.moves.replica.as_ref().is_some_and(|replica| self.quiet.contains(&replica.node));
+        let holds = (short.is_alarming() && !is_planned).then_some(true);
+        let to_do = short.to_do(vm).unwrap_or_else(|| "see waifuctl safety, and waifuctl doctor".to_owned());
+        let body = format!("{}: {}.\n\nTo do: {to_do}", vm.name, short.why);
+        // The new copy begins some seconds after that time.
+        let minutes = situation.heal_after().as_secs() / 60 + 2;
+        let condition = AlertCondition { kind: "safety_short", judge: Judge::OwnerOf(vm.id), part: "", minutes };
+        self.note(condition, holds, format!("VM {} is less safe than was asked", vm.name), &body);
     }
 
     fn backup(&mut self, judge: Judge, of: &str, status: Option<&BackupStatus>) {

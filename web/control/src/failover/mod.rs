@@ -54,7 +54,7 @@ pub async fn choose(
     judge::place(control, &vm.spec, &request, &mut candidates).await.map_err(ControlError::Refused)
 }
 
-async fn nodes_for(
+pub(crate) async fn nodes_for(
     control: &Control,
     vm: &Vm,
     to: Option<NodeName>,

@@ -47,6 +47,7 @@ async fn examine(control: &Control, here: &Node) -> Result<Vec<Finding>, Control
         .flatten()
         .collect();
     found.extend(crate::failover::findings(control, &vms).await?);
+    found.extend(crate::safety::shortfall::findings(control, &vms).await?);
     for warning in super::room::overpromised(control).await?.into_iter().filter_map(|(_, warning)| warning) {
         let means = "when it is full, its VMs are paused";
         found.push(Finding::warning(Check::Overcommit, warning, means, "enlarge it, or move or delete disks"));
@@ -175,6 +176,10 @@ fn replica_finding(control: &Control, vm: &Vm) -> Option<Finding> {
         Some(_) => return None,
     };
     let (why, remedy) = match problem {
+        _ if vm.moves.replica.as_ref().is_some_and(|replica| control.observed().alive(replica.node).is_none()) => (
+            ", and that node does not answer".to_owned(),
+            "bring it back; waifuctl safety shows whether another node gets the replica".to_owned(),
+        ),
         Some(why) => (format!(": {why}"), "remove the cause; the rounds then go on by themselves".to_owned()),
         None => (String::new(), "wait for the round or the job that waifuctl task list shows".to_owned()),
     };

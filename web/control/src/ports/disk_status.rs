@@ -2,14 +2,17 @@
 
 use super::{Diagnosis, StorageError};
 use async_trait::async_trait;
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 use waifud_api::snapshot::VmDisks;
-use waifud_model::vm::Vm;
+use waifud_model::{name::PoolName, size::ByteSize, vm::Vm};
 
 #[async_trait]
 pub trait DiskStatus: Send + Sync + fmt::Debug {
     /// Where the disks of a VM are now.
     async fn disks(&self, vm: &Vm) -> Result<VmDisks, StorageError>;
+
+    /// The space that the disks and snapshots of a VM take in each pool.
+    async fn used(&self, vm: &Vm) -> Result<BTreeMap<PoolName, ByteSize>, StorageError>;
 
     /// What has happened to a disk of a VM on Ceph behind this node's back, and the remedy.
     fn danger(&self, vm: &Vm) -> Option<Diagnosis>;

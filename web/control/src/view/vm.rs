@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use waifud_api::{
     migration::Migration as WireMigration,
     replica::{Protection, Replica as WireReplica},
+    safety::Origins,
     user_data::UserDataInfo,
     vm::{Hardware as WireHardware, Silent, TemplateRef, Vm as WireVm, VmStatus},
 };
@@ -20,6 +21,7 @@ use waifud_model::{
     name::NodeName,
     observed::VmState,
     replica::Replica,
+    safety::{self, Origin, ReplicaOrigin},
     vm::{Desired, ImageRef, Phase, Vm},
     vm_value,
 };
@@ -130,7 +132,7 @@ pub fn replica(vm: &Vm, observed: &Observed) -> Option<WireReplica> {
     Some(WireReplica { node: replica.name.clone(), every: replica.every, at, stale_at, problem: None, next_node })
 }
 
-fn protection(vm: &Vm, observed: &Observed) -> Option<Protection> {
+pub(crate) fn protection(vm: &Vm, observed: &Observed) -> Option<Protection> {
     let Moves { replica, lease, .. } = &vm.moves;
     if vm.spec.failover.is_manual() || (replica.is_none() && lease.is_none()) {
         return None;
@@ -154,10 +156,33 @@ fn protection(vm: &Vm, observed: &Observed) -> Option<Protection> {
     })
 }
 
+fn origins(vm: &Vm) -> Option<Origins> {
+    let safety::Origins { replica, failover, max_loss, .. } = vm.spec.origins;
+    let of_replica = match replica {
+        ReplicaOrigin::Off => Origin::Off,
+        _ if replica.is_rule() => Origin::Rule,
+        _ => Origin::Own,
+    };
+    let all = [(Origins::REPLICA, of_replica), (Origins::FAILOVER, failover), (Origins::MAX_LOSS, max_loss)];
+    let with =
+        |wanted| all.iter().filter(|(_, origin)| *origin == wanted).map(|(name, _)| (*name).to_owned()).collect();
+    let found = Origins {
+        by_rule: with(Origin::Rule),
+        off: with(Origin::Off),
+        awaited_replica: vm.own_safety().replica.flatten().filter(|_| vm.moves.replica.is_none()),
+        replica_ends_at: match replica {
+            ReplicaOrigin::Ended(since) if !vm.spec.protected => Some(since.plus(safety::KEPT_FOR).into()),
+            _ => None,
+        },
+    };
+    (found != Origins::default()).then_some(found)
+}
+
 pub fn status(vm: &Vm, observed: &Observed) -> VmStatus {
     VmStatus {
         replica: replica(vm, observed),
         protection: protection(vm, observed),
+        origins: origins(vm),
         ..owners_status(vm, observed.seen(vm.node))
     }
 }
@@ -195,6 +220,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         stays: vm.moves.stays.as_ref().map(|stay| stay.why.clone()),
         replica: None,
         protection: None,
+        origins: None,
         restarts: 0,
         agent: None,
         cpu_percent: usage.cpu,

@@ -136,6 +136,7 @@ async fn plan_for(
         backup.foreign.then(|| format!("another cluster made this backup, on its node {}", backup.node)),
     );
     let mut spec = was.spec.clone();
+    spec.origins = crate::ops::replica::origins_for_return(app, &was);
     spec.leave_template(version.as_ref());
     spec.hardware.neutral_uuid = true;
     if !has_cd && spec.hardware.cd.take().is_some() {
@@ -195,6 +196,7 @@ async fn plan_for(
         }
         spec.passive = vm_copy::is_passive(app, &spec);
         spec.protected = false;
+        spec.origins = spec.origins.of_copy();
         spec.hardware.imported = None;
         spec.hardware.macs = CardMacs::default();
         (spec.further_addresses, spec.hardware.any_mac) = Default::default();
@@ -295,6 +297,7 @@ async fn plan_for(
         if let Some(Replica { name: node, .. }) = &old.moves.replica {
             let its_own = match &vm.moves.replica {
                 Some(new) => format!("gets a new one on {}", new.name),
+                None if !vm.spec.origins.is_empty() => "gets a new one as soon as a node has room".to_owned(),
                 None => format!("has none until: waifuctl replicate {}", old.name),
             };
             notes.push(format!(

@@ -2,14 +2,19 @@
 
 use super::{NodeStorage, failed};
 use async_trait::async_trait;
+use std::collections::BTreeMap;
 use waifud_api::snapshot::VmDisks;
 use waifud_control::ports::{Diagnosis, DiskStatus, StorageError};
-use waifud_model::vm::Vm;
+use waifud_model::{name::PoolName, size::ByteSize, vm::Vm};
 
 #[async_trait]
 impl DiskStatus for NodeStorage {
     async fn disks(&self, vm: &Vm) -> Result<VmDisks, StorageError> {
         self.jobs().await?.disks_of(vm).await.map_err(failed)
+    }
+
+    async fn used(&self, vm: &Vm) -> Result<BTreeMap<PoolName, ByteSize>, StorageError> {
+        self.jobs().await?.pools.used_by(vm.id).await.map_err(failed)
     }
 
     fn danger(&self, vm: &Vm) -> Option<Diagnosis> {

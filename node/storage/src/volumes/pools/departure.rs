@@ -95,12 +95,12 @@ impl Pools {
     /// Its images there may still be named for this node, and must stay as they are.
     pub async fn depart_by_failover(&self, vm: &Vm) -> Result<()> {
         let was_shared = self.places(vm.id).await?.values().all(|pool| self.is_shared(pool));
-        if !was_shared && !self.has_former_disks(vm).await? {
-            return Ok(());
-        }
         // This node may have been its replica once, and what is here is none.
         let note = note_of(vm.id);
         on_thread(&self.records, move |records| records.set(&note, None)).await?;
+        if !was_shared && !self.has_former_disks(vm).await? {
+            return Ok(());
+        }
         self.leave(vm.id, |disk| !self.is_shared(&disk.pool)).await?;
         self.depart_for_good(vm).await
     }
@@ -116,6 +116,16 @@ impl Pools {
         }
         self.set_aside(id, vm.id, is_own).await?;
         self.forget_shared(vm.id).await
+    }
+
+    /// Sets a replica aside like the copy that a move leaves. Fails while a pool is away.
+    pub async fn depart_as_replica(&self, replica: TaskId, (vm, name): (VmId, VmName)) -> Result<()> {
+        self.check_available().await?;
+        let is_own = |pool: &PoolName| !self.is_shared(pool);
+        if self.inventory().await?.iter().any(|item| item.vm == vm && is_own(&item.pool)) {
+            self.note_departure(replica, (vm, name), false).await?;
+        }
+        self.set_aside(replica, vm, is_own).await
     }
 
     async fn note_departure(&self, id: TaskId, (vm, name): (VmId, VmName), has_snapshots: bool) -> Result<()> {

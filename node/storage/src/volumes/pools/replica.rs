@@ -160,6 +160,16 @@ impl Pools {
         })
     }
 
+    /// The space that the disks and snapshots of a VM take in each pool.
+    pub async fn used_by(&self, vm: VmId) -> Result<BTreeMap<PoolName, ByteSize>> {
+        let mut used = BTreeMap::<_, ByteSize>::new();
+        for item in self.inventory().await?.into_iter().filter(|item| item.vm == vm && !item.is_kept) {
+            let sum = used.entry(item.pool).or_default();
+            *sum = *sum + item.size;
+        }
+        Ok(used)
+    }
+
     pub async fn complete_snapshots(&self, vm: VmId) -> Result<Vec<Snapshot>> {
         Ok(self.all_snapshots(vm).await?.into_iter().filter(|snapshot| !snapshot.incomplete).collect())
     }

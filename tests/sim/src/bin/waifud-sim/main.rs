@@ -66,6 +66,9 @@ struct Scenario {
     /// The same with one VM that fails over to its replica by itself
     #[arg(long, group = "product")]
     leases: bool,
+    /// The same with two VMs under a safety rule, whose lost replicas are replaced
+    #[arg(long, group = "product")]
+    healing: bool,
     /// The same with two VMs that take turns with a disk of their host
     #[arg(long, group = "product")]
     devices: bool,
@@ -92,6 +95,7 @@ impl Scenario {
             (self.backups, Product::Backups),
             (self.failovers, Product::Failovers),
             (self.leases, Product::Leases),
+            (self.healing, Product::Healing),
             (self.devices, Product::Devices),
             (self.power, Product::Power),
             (self.schedules, Product::Schedules),

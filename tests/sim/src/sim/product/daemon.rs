@@ -298,6 +298,7 @@ async fn assemble(
         OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
     let app = vms.app(&config, ports);
     tokio::spawn(waifud_control::failover::maintain(app.control.clone()));
+    tokio::spawn(waifud_control::safety::maintain(app.control.clone()));
     tokio::spawn(waifud_control::power::maintain(app.control.clone()));
     tokio::spawn(waifud_control::expiry::maintain(app.control.clone(), config.node.data_dir.join("cluster")));
     tokio::spawn(waifud_control::boot_tests::maintain(app.control.clone(), app.clone()));

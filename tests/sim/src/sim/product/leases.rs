@@ -172,7 +172,7 @@ impl Run<'_> {
         (0..3).filter(|other| *other != at).for_each(|other| self.cut(&[(at, other), (other, at)]));
     }
 
-    /// Ends all faults, and waits until the VM is protected and has its lost writes back.
+    /// Ends all faults, and waits until the VM is ready to fail over, and has its lost writes back.
     fn heal(&mut self) -> Result<Roles> {
         self.cluster().network.fabric.reconnect_all();
         self.cluster().network.fabric.set_quality(Quality::GOOD);
@@ -191,7 +191,7 @@ impl Run<'_> {
                 return Ok([owner, replica, 3 - owner - replica]);
             }
         }
-        bail!("the VM is not protected again, or lacks the write {:?}: {}", self.lost, self.user.refusal)
+        bail!("the VM is not ready again, or lacks the write {:?}: {}", self.lost, self.user.refusal)
     }
 
     fn has_lost_writes(&self, at: usize) -> Result<bool> {

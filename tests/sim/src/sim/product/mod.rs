@@ -17,6 +17,7 @@ mod devices;
 mod expiry;
 mod failovers;
 mod faults;
+mod healing;
 mod inspect;
 mod leases;
 mod ledger;
@@ -48,15 +49,19 @@ pub(super) fn play(run: Run, scenario: Product) -> Result<Outcome> {
         Product::Backups => backups::steps,
         Product::Failovers => failovers::steps,
         Product::Leases => leases::steps,
+        Product::Healing => healing::steps,
         Product::Power => power::steps,
         Product::Schedules => |user: &mut User| schedules::steps(user).and_then(|()| expiry::steps(user)),
         Product::Devices => devices::steps,
         Product::Rounds => return rounds::play(run),
     };
     let mut user = User::new(Cluster::create(run, (scenario == Product::Failovers).then(Default::default))?)?;
-    // The fake Ceph and the disks of hosts store no bytes that the ledger could check. The runs with a lease and
+    // The fake Ceph and the disks of hosts store no bytes that the ledger could check. The runs with leases and
     // with schedules check their own.
-    let redeem = if matches!(scenario, Product::Failovers | Product::Devices | Product::Leases | Product::Schedules) {
+    let redeem = if matches!(
+        scenario,
+        Product::Failovers | Product::Devices | Product::Leases | Product::Healing | Product::Schedules
+    ) {
         |_: &mut User| Ok(())
     } else {
         User::redeem_all

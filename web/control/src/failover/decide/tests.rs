@@ -153,9 +153,9 @@ fn vm_without_a_lease_stays_down() {
     let mut vm = vm_with_replica_on(me());
     let probed = ready(&vm, 1000, true);
     vm.moves.lease.as_mut().unwrap().standing = Standing::Ended("it is moving".to_owned());
-    assert_refused(&vm, &probed, "it was not protected: it is moving");
+    assert_refused(&vm, &probed, "it was not ready to fail over: it is moving");
     vm.moves.lease = None;
-    assert_refused(&vm, &probed, "it was not protected: it has never had a lease");
+    assert_refused(&vm, &probed, "it was not ready to fail over: it has never had a lease");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn node_that_could_not_start_the_guest_seizes_no_lease() {
         Some(Judged { judgement: Some(Judgement::Refused("no such CPU".to_owned())), any_platform: false });
     assert_refused(&vm, &probed, "n1 cannot start the guest: no such CPU");
     let size = ByteSize::ZERO;
-    let reading = PoolReading { health: PoolHealth::Unavailable, size, free: size, is_shared: false };
+    let reading = PoolReading { health: PoolHealth::Unavailable, size, free: size, reserve: size, is_shared: false };
     probed.host.as_mut().unwrap().pools.insert(vm.spec.hardware.pool.clone(), reading);
     assert_refused(&vm, &probed, "n1 cannot use pool");
     probed.host.as_mut().unwrap().is_libvirt_down = true;

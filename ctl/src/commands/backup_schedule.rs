@@ -1,6 +1,6 @@
 //! `backup schedule`: lists, sets and ends the schedules of backups.
 
-use super::super::{
+use super::{
     retention::{Dropped, agree_on, describe_change, expire_now, set_rule, tell_next_run},
     selection::labels,
 };
@@ -113,7 +113,7 @@ pub(super) async fn run(
 }
 
 /// With the name of its VM and its target, as the list has them.
-async fn in_full(context: &Context, wanted: &BackupSchedule) -> Result<BackupSchedule, Failure> {
+pub(super) async fn in_full(context: &Context, wanted: &BackupSchedule) -> Result<BackupSchedule, Failure> {
     let mut wanted = wanted.clone();
     if let Some(vm) = &mut wanted.vm {
         // It may be an id.
@@ -138,7 +138,7 @@ fn covers(schedule: &BackupSchedule, vm: &Vm) -> bool {
         || schedule.labels.as_ref().is_some_and(|labels| vm.labels.contains_all(labels))
 }
 
-async fn change(
+pub(super) async fn change(
     context: &Context,
     wanted: &BackupSchedule,
     dropped: Dropped,
@@ -182,7 +182,7 @@ async fn agree_to_end(context: &Context, own: &BackupSchedule, others: &[BackupS
     confirm::agree(context, &format!("This is the last schedule that backs up {whose}. End it?")).await
 }
 
-async fn end(context: &Context, wanted: &BackupSchedule, now: bool) -> Result<(), Failure> {
+pub(super) async fn end(context: &Context, wanted: &BackupSchedule, now: bool) -> Result<(), Failure> {
     let all = context.client.backup_schedules().await?.value;
     let (own, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| is_same(one, wanted));
     if let Some(own) = own.first() {

@@ -1,0 +1,84 @@
+//! Safety rules and healing, for VMs that are off.
+
+use super::{
+    lines::{attempt, ctl, refused, shows},
+    support::{text, three_with_template},
+};
+use anyhow::{Context as _, Result};
+use std::fs;
+use waifud_tests::cluster::{Cluster, wait};
+
+/// Waits until a VM has a complete replica with this interval, and returns its node.
+async fn replicated(cluster: &Cluster, name: &str, every: u32) -> Result<String> {
+    let (client, vm) = (cluster.client(1), name.parse()?);
+    let found = async || {
+        let replica = client.vm(&vm).await.ok()?.value.status.replica?;
+        (replica.at.is_some() && replica.next_node.is_none() && replica.every == every)
+            .then(|| replica.node.to_string())
+    };
+    wait(&format!("a replica of {name}"), found).await.with_context(|| format!("{:?}", attempt(cluster, "safety")))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rule_covers_later_vms_and_yields_to_their_settings() -> Result<()> {
+    let cluster = three_with_template().await?;
+    let create = |name: &str| ctl(&cluster, &format!("create -t disk -n {name} -m 64M -d 16M --no-start"));
+    create("early")?;
+    create("spared --failover manual")?;
+    ctl(&cluster, "replicate spared --off")?;
+    assert_eq!(ctl(&cluster, "list safety=none -o name")?, "early\nspared\n");
+    refused(&cluster, "safety set --all --replica 1m --backup-at 03:00 --keep 7d", "backup target add")?;
+    let said = ctl(&cluster, "safety set --all --replica 1m --failover automatic")?;
+    assert!(said.contains("1 new replica needs") && said.contains("spared: a weaker setting"), "{said}");
+    ctl(&cluster, "safety set -l env=prod --replica 10s --max-loss 1m")?;
+    create("late --label env=prod --failover automatic")?;
+    ctl(&cluster, "copy early twin")?;
+    for (name, every) in [("early", 60), ("late", 10), ("twin", 60)] {
+        replicated(&cluster, name, every).await?;
+    }
+    shows(&cluster, "show early", "by a rule: replica, failover").await?;
+    shows(&cluster, "show late", "by a rule: replica, max loss").await?;
+    shows(&cluster, "show spared", "switched off for this VM: replica, failover").await?;
+
+    // The files have the rules and what people have set, and nothing that follows from them.
+    let dir = tempfile::tempdir()?;
+    let (file, export) = (dir.path().join("all.yaml"), cluster.waifuctl(1, &["export", "--all"])?.stdout);
+    let export = String::from_utf8(export)?;
+    let count = |words| export.matches(words).count();
+    assert_eq!(
+        ["kind: safety_rule", "replica_every", "failover: manual", "max_loss"].map(count),
+        [2, 1, 1, 1],
+        "{export}"
+    );
+    fs::write(&file, export)?;
+    ctl(&cluster, &format!("apply -f {} --exact --check", text(&file)))?;
+
+    ctl(&cluster, "replicate spared --default")?;
+    replicated(&cluster, "spared", 60).await?;
+    refused(&cluster, "safety unset --all", "--yes")?;
+    ctl(&cluster, "safety unset --all --yes")?;
+    shows(&cluster, "show early", "no rule asks for its replica").await?;
+    replicated(&cluster, "early", 60).await?;
+    refused(&cluster, "label late env-", "deleted in a day")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_replica_is_replaced_and_then_set_aside() -> Result<()> {
+    let mut cluster = three_with_template().await?;
+    ctl(&cluster, "cluster set --heal-after 30s")?;
+    ctl(&cluster, "create -t disk -n db -m 64M -d 16M -N n1 --no-start")?;
+    ctl(&cluster, "replicate db --to n2 --every 20s")?;
+    cluster.daemon(2).kill9()?;
+    shows(&cluster, "safety safety=healing", "n2, which has its replica, does not answer").await?;
+    shows(&cluster, "history db", "surplus=").await?;
+    assert_eq!(replicated(&cluster, "db", 20).await?, "n3");
+    cluster.start_daemon(2)?;
+    shows(&cluster, "disk list --unclaimed", "db.moved-").await?;
+
+    ctl(&cluster, "delete db --yes")?;
+    wait("the undelete", async || ctl(&cluster, "undelete db").ok()).await?;
+    let node = replicated(&cluster, "db", 20).await?;
+    ctl(&cluster, &format!("node remove {node} --yes"))?;
+    assert_ne!(replicated(&cluster, "db", 20).await?, node);
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! The table of `waifuctl safety`: what would become of each VM if its node died now.
+
+use super::shortfall::{Course, Situation};
+use crate::{
+    Control,
+    error::ControlError,
+    failover::nodes_for,
+    placement::planned::Planned,
+    view::{self, backup_status},
+};
+use std::{collections::BTreeMap, time::Duration};
+use waifud_api::{
+    backup::BackupStatus,
+    safety::{SafetyState, Survivor, VmSafety},
+};
+use waifud_model::{
+    backup::Coverage,
+    ids::NodeId,
+    name::NodeName,
+    placement,
+    scope::Scope,
+    time::Timestamp,
+    vm::{Desired, Phase, Vm},
+};
+
+/// A first backup may take this long.
+const LATE: Duration = Duration::from_hours(24);
+
+/// The VMs of a scope, by name.
+pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<VmSafety>, ControlError> {
+    let situation = Situation::read(control).await?;
+    let read = control.consensus.read(|view| Ok((view.vms_brief()?, !view.backup_targets()?.is_empty())));
+    let (vms, has_target) = read.await?;
+    let backups = backup_status::all(control, scope).await?.into_iter();
+    let mut backups: BTreeMap<_, _> = backups.filter_map(|status| Some((status.vm.clone()?, status))).collect();
+    // The VMs of one node on Ceph need their room together.
+    let mut planned = BTreeMap::<NodeId, Planned>::new();
+    let mut all = Vec::new();
+    for vm in vms.iter().map(|brief| &brief.vm).filter(|vm| vm.phase == Phase::Live) {
+        let Some((owner, backup)) = situation.owner(vm).zip(backups.remove(&vm.name)) else { continue };
+        let mut heir = None;
+        if situation.wanted(vm).is_on_ceph {
+            let planned = planned.entry(vm.node).or_default();
+            let (request, candidates) = nodes_for(control, vm, None, planned).await?;
+            let chosen = placement::place(&request, &candidates).ok();
+            chosen.iter().for_each(|chosen| planned.migrate(vm, chosen.node, &vm.spec));
+            heir = chosen.map(|chosen| chosen.name);
+        }
+        let mut line = outlook(&situation, vm, (owner.name.clone(), heir), backup);
+        (line.state, line.why, line.to_do) = verdict(&situation, vm, &line, has_target);
+        all.push(line);
+    }
+    Ok(all)
+}
+
+/// What it would lose, and who would start it. `heir` is the node that placement chooses for a VM on Ceph.
+fn outlook(
+    situation: &Situation<'_>,
+    vm: &Vm,
+    (node, heir): (NodeName, Option<NodeName>),
+    backup: BackupStatus,
+) -> VmSafety {
+    let status = view::vm_status(vm, &situation.observed);
+    let is_reached = vm.moves.replica.as_ref().is_some_and(|replica| situation.is_alive(replica.node));
+    let replica = status.replica.filter(|replica| is_reached && replica.at.is_some());
+    let is_on_ceph = situation.wanted(vm).is_on_ceph;
+    let copies = [
+        backup.newest.as_ref().map(|newest| (newest.created_at, Survivor::Backup)),
+        replica.as_ref().and_then(|replica| Some((replica.at?, Survivor::Replica))),
+    ];
+    let newest = copies.into_iter().flatten().max_by_key(|(at, _)| *at).filter(|_| !is_on_ceph);
+    let starts_on = heir.or(replica.map(|replica| replica.node)).filter(|_| situation.has_quorum_without(vm.node));
+    let is_ready = match is_on_ceph {
+        true => !vm.spec.failover.is_manual() && !vm.has_used_its_tries(situation.now),
+        false => status.protection.is_some_and(|protection| protection.protected),
+    };
+    VmSafety {
+        vm: vm.name.clone(),
+        id: vm.id,
+        node,
+        state: SafetyState::Safe,
+        survives_in: newest.map(|(_, survivor)| survivor).or(is_on_ceph.then_some(Survivor::Ceph)),
+        loses_since: newest.map(|(at, _)| at),
+        automatic: starts_on.is_some() && is_ready && vm.desired != Desired::Stopped,
+        starts_on,
+        backup,
+        why: None,
+        to_do: None,
+    }
+}
+
+/// Its state, what it lacks, and what to do. What needs a person comes first.
+fn verdict(
+    situation: &Situation<'_>,
+    vm: &Vm,
+    line: &VmSafety,
+    has_target: bool,
+) -> (SafetyState, Option<String>, Option<String>) {
+    let (name, node, wanted) = (&vm.name, &line.node, situation.wanted(vm));
+    let short = |why: String, to_do: String| (SafetyState::Short, Some(why), Some(to_do));
+    if !situation.is_alive(vm.node) {
+        let why = format!("its node {node} does not answer");
+        return match (&line.starts_on, &line.backup.newest) {
+            (Some(heir), _) if line.automatic => {
+                (SafetyState::Healing, Some(format!("{why}; {heir} takes it over")), None)
+            }
+            (Some(_), _) => short(why, format!("bring {node} back, or: waifuctl failover {name}")),
+            (None, Some(_)) => short(why, format!("bring {node} back, or: waifuctl backup restore {name}")),
+            (None, None) => short(why, format!("bring {node} back")),
+        };
+    }
+    let shortfall = situation.shortfall(vm);
+    if let Some(found) = shortfall.as_ref().filter(|found| matches!(found.course, Course::Stale | Course::Stuck(_))) {
+        return (SafetyState::Short, Some(found.why.clone()), found.to_do(vm));
+    }
+    if wanted.is_on_ceph && wanted.is_automatic && vm.desired != Desired::Stopped && line.starts_on.is_none() {
+        return short(
+            "no other node has room for it".to_owned(),
+            "bring a node back, make room on one, or add one".to_owned(),
+        );
+    }
+    if let Some((why, to_do)) = lack_of_backups(vm, &line.backup, situation.now) {
+        return short(why, to_do);
+    }
+    let is_scheduled = line.backup.every.is_some();
+    let first_backup =
+        (is_scheduled && line.backup.newest.is_none()).then(|| "its first backup is still to come".to_owned());
+    if let Some(why) = shortfall.map(|found| found.why).or(first_backup) {
+        return (SafetyState::Healing, Some(why), None);
+    }
+    let state = if is_scheduled || wanted.replica.is_some() || wanted.is_on_ceph {
+        SafetyState::Safe
+    } else {
+        SafetyState::None
+    };
+    let to_do = match has_target {
+        _ if is_scheduled || vm.is_job() => return (state, None, None),
+        true => "waifuctl safety set --all --backup-at 03:00 --keep 7d,4w",
+        false => "waifuctl backup target add NAME LOCATION",
+    };
+    (state, Some("it has no backup schedule".to_owned()), Some(to_do.to_owned()))
+}
+
+/// What its scheduled backups lack, and what to do.
+fn lack_of_backups(vm: &Vm, status: &BackupStatus, now: Timestamp) -> Option<(String, String)> {
+    let name = &vm.name;
+    status.every?;
+    let is = |coverage: Coverage| status.state == coverage.as_str();
+    if let Some(why) = &status.failure {
+        Some((format!("its last backup has failed: {why}"), format!("mend that; then: waifuctl backup create {name}")))
+    } else if is(Coverage::Overdue) || (is(Coverage::None) && status.next_at.is_none_or(|at| now.since(at.0) > LATE)) {
+        Some(("its backup is overdue".to_owned(), format!("waifuctl backup create {name}")))
+    } else if !status.left_out.is_empty() {
+        let devices = Vec::from_iter(status.left_out.iter().map(ToString::to_string)).join(",");
+        Some((
+            format!("its backups lack {devices}"),
+            format!("save that in another way; then: waifuctl set {name} --backup-without {devices}"),
+        ))
+    } else {
+        None
+    }
+}
