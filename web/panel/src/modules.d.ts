@@ -13,6 +13,7 @@ declare module "@alpinejs/csp" {
   }
   const Alpine: {
     reactive<T extends object>(value: T): T;
+    raw<T>(value: T): T;
     effect(run: () => void): object;
     release(effect: object): void;
     directive(name: string, setUp: (el: HTMLElement, attribute: { expression: string }, use: Utilities) => void): void;

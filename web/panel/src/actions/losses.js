@@ -1,4 +1,5 @@
-// Asks before a change takes a VM's last firewall rule, an isolation or its last backup schedule, or opens it to the LAN.
+// Asks before a change takes a VM's last firewall rule, an isolation, its last backup schedule or the rule for its
+// replica, or opens it to the LAN.
 import { send } from "../api/client.js";
 import { sentence } from "../logic/format.js";
 import { ask } from "../ui/dialog.js";
@@ -22,7 +23,7 @@ export async function unlessLosing(vms, patchOf, change) {
   const run = () => change(({ id }) => (losing.has(id) ? { confirm_losses: true } : {}));
   if (!losing.size) return run();
   return ask({
-    title: "Lose this protection?",
+    title: "Make this change anyway?",
     lines: losses.flat().map(({ text }) => ["Warning", sentence(text)]),
     isPlan: true,
     submit: "Make the change",

@@ -39,7 +39,7 @@ async function create({ kind }, batch, query = "") {
 }
 
 /** @param {Api.ObjectKind} kind @param {Api.ClusterObject} [object] */
-function askToSave(kind, object) {
+export function askToSave(kind, object) {
   const { fields, changes } = formOf(kind, object);
   ask({
     title: object ? titleOf(kind, object) : `${kind.title}: new`,
@@ -97,11 +97,17 @@ const showDocument = (kind, object) =>
     copies: [{ what: "document", text: documentOf(kind, object) }],
   });
 
+/** @param {string} kind @returns {Promise<Api.ObjectKind>} */
+export const readKind = async (kind) =>
+  (await read("/objects")).find((/** @type {Api.ObjectKind} */ one) => one.kind === kind);
+
+/** @param {Api.ObjectKind} kind */
+export const whyUnchangeable = (kind) =>
+  kind.may_change ? whyNoChange("vm") : "Your rights do not allow changing this.";
+
 /** Opens the form of one object from another page. @param {string} kind @param {string} name */
 export async function askToEdit(kind, name = "default") {
-  /** @type {[Api.ObjectKind[], Api.ClusterObject]} */
-  const [kinds, object] = await Promise.all([read("/objects"), read(`/objects/${kind}/${encodeURIComponent(name)}`)]);
-  askToSave(/** @type {Api.ObjectKind} */ (kinds.find((one) => one.kind === kind)), object);
+  askToSave(...(await Promise.all([readKind(kind), read(`/objects/${kind}/${encodeURIComponent(name)}`)])));
 }
 
 /** @param {string[][]} facts @returns {Cell} */
@@ -112,7 +118,7 @@ const section = (kind) =>
   view(html, (life) => {
     /** @type {import("../store/resource.js").Resource<Api.ClusterObject[]>} */
     const objects = resource(life, () => `/objects/${kind.kind}`);
-    const reason = () => (kind.may_change ? whyNoChange("vm") : "Your rights do not allow changing this.");
+    const reason = () => whyUnchangeable(kind);
     /** @param {Api.ClusterObject} object @returns {Action[]} */
     function actions(object) {
       const title = titleOf(kind, object);

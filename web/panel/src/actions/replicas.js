@@ -1,7 +1,8 @@
-// The dialogs that give VMs replicas, change their interval, and delete them.
+// The dialogs that give VMs replicas, change their interval, delete them, and leave them to the safety rules.
 import { send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
-import { interval, replicaText } from "../logic/replicas.js";
+import { isByRule, ownInterval, REPLICA, replicaFact } from "../logic/origins.js";
+import { interval } from "../logic/replicas.js";
 import { putVm, store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { canFailOver, failOver, hasReplica, isOnCeph } from "./failover.js";
@@ -11,6 +12,9 @@ import { forEach, nameOrCount } from "./vms.js";
 const DEFAULT_EVERY = 60;
 const INTERVALS = [10, 30, DEFAULT_EVERY, 300, 900, 3600, 6 * 3600, 24 * 3600];
 
+/** @param {Vm} vm */
+const hasReplicaByRule = (vm) => hasReplica(vm) && isByRule(vm, REPLICA);
+
 /**
  * The refusal for one VM stays in the dialog. Several VMs become jobs, each with its own result.
  * @param {readonly Vm[]} vms @param {string} verb @param {string} method @param {string} [search]
@@ -18,6 +22,8 @@ const INTERVALS = [10, 30, DEFAULT_EVERY, 300, 900, 3600, 6 * 3600, 24 * 3600];
 async function change(vms, verb, method, search = "") {
   /** @param {Vm} vm */
   async function run(vm) {
+    // Even a request that changes nothing would make the rule's interval the VM's own.
+    if (method === "PUT" && !search && hasReplicaByRule(vm)) return "It follows the safety rules.";
     /** @type {Vm} */
     const changed = await send(method, `/vms/${vm.id}/replica${search}`);
     putVm(changed);
@@ -31,16 +37,17 @@ async function change(vms, verb, method, search = "") {
 
 /** @param {readonly Vm[]} vms @returns {Field} */
 function intervalField(vms) {
-  const present = [...new Set(vms.map((vm) => vm.status.replica?.every ?? DEFAULT_EVERY))];
+  const present = [...new Set(vms.map((vm) => vm.status.replica?.every ?? ownInterval(vm) ?? DEFAULT_EVERY))];
   const seconds = [...new Set([...INTERVALS, ...present])].sort((a, b) => a - b);
-  const unchanged = present.length > 1 ? [{ value: "", label: "As it is, or 1 min for a new replica" }] : [];
+  const label = vms.every(hasReplicaByRule) ? "As the safety rules say" : "As it is, or 1 min for a new replica";
+  const unchanged = present.length > 1 || vms.some(hasReplicaByRule) ? [{ value: "", label }] : [];
   return {
     name: "every",
     label: "Interval",
     kind: "select",
     options: [...unchanged, ...seconds.map((every) => ({ value: String(every), label: interval(every) }))],
     value: unchanged.length ? "" : String(present[0]),
-    hint: "The time between two rounds. A failover loses the writes since the last round.",
+    hint: "The time between two rounds. A failover loses the writes since the last round. What you choose wins over safety rules.",
   };
 }
 
@@ -74,21 +81,40 @@ function askForInterval(vms) {
   });
 }
 
+/** What the dialogs that may delete replicas share. @param {readonly Vm[]} vms @param {string} text @returns {Partial<Dialog>} */
+function deletion(vms, text) {
+  const silent = [...new Set(vms.filter((vm) => vm.status.silent && hasReplica(vm)).map(({ node }) => node))];
+  const warnings = silent.map((node) => ` The node ${node} is silent, so a replica of its VM may be the last copy.`);
+  const confirm = vms.length === 1 ? vms[0].name : String(vms.length);
+  return {
+    text: text + warnings.join(""),
+    lines: vms.map((vm) => [vm.name, replicaFact(vm, store.now)]),
+    confirm: silent.length ? confirm : undefined,
+    risk: vms.some(hasReplica),
+  };
+}
+
+/** @param {readonly Vm[]} vms */
+function askToFollowRules(vms) {
+  ask({
+    ...deletion(vms, "If a rule asks for a replica, the VM keeps or gets one. Otherwise its replica is deleted now."),
+    title: `Leave the replica${vms.length === 1 ? "" : "s"} of ${nameOrCount(vms)} to the safety rules?`,
+    submit: "Follow the rules",
+    run: () => change(vms, "Follow the rules for", "DELETE", "?default=true"),
+  });
+}
+
 /** @param {readonly Vm[]} vms */
 function askToDeleteReplicas(vms) {
   const isOne = vms.length === 1;
-  const silent = [...new Set(vms.filter((vm) => vm.status.silent).map(({ node }) => node))];
-  const warnings = silent.map((node) => ` The node ${node} is silent, so a replica of its VM may be the last copy.`);
   const what = isOne ? "the replica" : "the replicas";
-  const confirm = isOne ? vms[0].name : String(vms.length);
+  const text =
+    "A VM with local disks cannot fail over without a replica. No safety rule gives it another one, and a new replica needs a full copy.";
   ask({
+    ...deletion(vms, text),
     title: `Delete ${what} of ${nameOrCount(vms)}?`,
-    text: `A VM with local disks cannot fail over without a replica. A new replica needs a full copy.${warnings.join("")}`,
-    lines: vms.map(({ name, status: { replica } }) => [name, replica && replicaText(replica, store.now)]),
-    confirm: silent.length ? confirm : undefined,
     submit: `Delete ${what}`,
     cancel: isOne ? "Keep it" : "Keep them",
-    risk: true,
     run: () => change(vms, "Delete the replica of", "DELETE"),
   });
 }
@@ -103,8 +129,11 @@ export function replicaActions(vms, obstacle = "") {
       ? { label: "Change replica interval…", reason, run: () => askForInterval(local) }
       : { label: "Replicate…", reason, run: () => askToReplicate(local) };
   const remove = { label: "Delete replica…", risk: true, reason, run: () => askToDeleteReplicas(replicated) };
+  const hasRules = (store.cluster?.feature_level ?? 4) >= 5;
+  const own = local.filter((vm) => hasRules && ownInterval(vm) !== undefined);
   return [
     ...(local.length ? [set] : []),
+    ...(own.length ? [{ label: "Leave replica to the rules…", reason, run: () => askToFollowRules(own) }] : []),
     ...(vms.some(canFailOver) ? [failOver(vms)] : []),
     ...(replicated.length ? [remove] : []),
   ];

@@ -1,10 +1,14 @@
 // The addresses of the panel's pages, on this node and on others.
-import { filterTerm } from "./filter.js";
 
 /** A query string without the empty values. @param {Record<string, string | undefined>} values */
 export function query(values) {
   const given = Object.entries(values).flatMap(([key, value]) => (value ? [[key, value]] : []));
   return given.length ? `?${new URLSearchParams(given)}` : "";
+}
+
+/** One term of a filter, quoted if necessary. @param {string} key @param {string} value */
+export function filterTerm(key, value) {
+  return /^[^\s"\\]+$/.test(value) ? `${key}=${value}` : `${key}="${value.replace(/["\\]/g, "\\$&")}"`;
 }
 
 /** The list of VMs with one filter term. @param {string} key @param {string} value */

@@ -29,3 +29,6 @@ export function completeNode(node) {
     bridges: node.bridges ?? [],
   });
 }
+
+/** In a request, the failover `manual` overrides the safety rules, so it is no default there. @param {Api.VmSetting} setting */
+export const asInRequests = (setting) => (setting.name === "failover" ? { ...setting, default: "default" } : setting);

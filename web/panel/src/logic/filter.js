@@ -4,6 +4,10 @@
 import { parseLabels } from "./labels.js";
 
 const STATES = "pending fetching preparing running paused stopping stopped crashed failed deleting unknown".split(" ");
+/** The worst first. */
+export const SAFETY_STATES = ["short", "healing", "none", "safe"];
+
+/** What the node has said about the safety of the VMs. @typedef {{lines?: readonly Api.VmSafety[], problem?: Problem}} Safety */
 
 /** Splits at spaces outside quotes, and removes the quotes. @param {string} text */
 function words(text) {
@@ -44,8 +48,19 @@ function hasLabels(text) {
   return ({ labels }) => labels[key] === value || wanted.every(([key, value]) => labels[key] === value);
 }
 
-/** @param {string} word @returns {(vm: Vm) => boolean} */
-function term(word) {
+/** Whether a filter needs the safety of the VMs. @param {string} text */
+export const asksForSafety = (text) => /(^|\s)"?safety=/.test(text);
+
+/** @param {string} state @param {Safety} safety @returns {(vm: Vm) => boolean} */
+function hasSafety(state, { lines, problem }) {
+  if (!SAFETY_STATES.includes(state)) throw new Error("safety: give safe, healing, short or none");
+  if (!lines) throw new Error(`the safety of the VMs is not known${problem ? `: ${problem.detail}` : " yet"}`);
+  const ids = new Set(lines.filter((line) => line.state === state).map(({ id }) => id));
+  return ({ id }) => ids.has(id);
+}
+
+/** @param {string} word @param {Safety} safety @returns {(vm: Vm) => boolean} */
+function term(word, safety) {
   const at = word.indexOf("=");
   if (at < 0 && /^\d+\.[\d.]*$/.test(word))
     return (vm) => [vm.ip, ...(vm.status.lan_addresses ?? [])].some((ip) => ip?.startsWith(word));
@@ -54,25 +69,24 @@ function term(word) {
   const value = word.slice(at + 1);
   if (key === "node") return (vm) => vm.node === value;
   if (key === "template") return (vm) => vm.template.name === value;
+  if (key === "safety") return hasSafety(value, safety);
   if (key.startsWith("label.")) return hasLabels(word.slice("label.".length));
   if (key !== "status") return hasLabels(word);
   if (!STATES.includes(value)) throw new Error(`"${value}" is not a status; there are ${STATES.join(", ")}`);
   return (vm) => filterState(vm) === value;
 }
 
-/** The VMs that match, or none and the mistake in the filter. @param {readonly Vm[]} vms @param {string} text */
-export function filterVms(vms, text) {
+/**
+ * The VMs that match, or none and the mistake in the filter.
+ * @param {readonly Vm[]} vms @param {string} text @param {Safety} [safety]
+ */
+export function filterVms(vms, text, safety = {}) {
   try {
-    const terms = words(text).map(term);
+    const terms = words(text).map((word) => term(word, safety));
     return { vms: vms.filter((vm) => terms.every((matches) => matches(vm))), mistake: "" };
   } catch (error) {
     return { vms: [], mistake: /** @type {Error} */ (error).message };
   }
-}
-
-/** One term, quoted if necessary. @param {string} key @param {string} value */
-export function filterTerm(key, value) {
-  return /^[^\s"\\]+$/.test(value) ? `${key}=${value}` : `${key}="${value.replace(/["\\]/g, "\\$&")}"`;
 }
 
 /** The filter with another status, or with none. @param {string} text @param {string} status */

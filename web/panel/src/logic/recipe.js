@@ -118,7 +118,7 @@ export function yamlValue(value) {
 export function asFile({ start, forwards = [], ...fields }) {
   const rows = ["kind: vm"];
   for (const [key, value] of Object.entries(/** @type {object} */ (fields))) {
-    if (typeof value === "number" || typeof value === "boolean") rows.push(`${key}: ${value}`);
+    if (value === null || typeof value === "number" || typeof value === "boolean") rows.push(`${key}: ${value}`);
     else if (typeof value === "string" && /^(user_data|network_config)$/.test(key))
       rows.push(`${key}: ${block(value)}`);
     else if (typeof value === "string") rows.push(`${key}: ${scalar(value)}`);

@@ -23,6 +23,6 @@ export function replicaText(replica, now) {
 
 /** Whether a VM would fail over to its replica by itself. @param {Api.Protection} protection @param {number} now @returns {Piece} */
 export function protectionText({ why, since, max_loss = 0 }, now) {
-  if (!why) return { text: `Protected: a failover loses at most ${interval(max_loss)}.` };
-  return { text: `Unprotected${since ? ` for ${age(since, now)}` : ""}: ${why}.`, class: "caution" };
+  if (!why) return { text: `Ready to fail over; that loses at most ${interval(max_loss)}.` };
+  return { text: `Not ready to fail over${since ? ` for ${age(since, now)}` : ""}: ${why}.`, class: "caution" };
 }

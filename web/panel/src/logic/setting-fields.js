@@ -19,6 +19,7 @@ const oneOf = (values, labels) => ({ kind: "select", options: choices(values, la
 /** @param {string[]} values @returns {Partial<Field>} */
 const suggesting = (values) => ({ options: choices(values.filter(Boolean)) });
 const rate = () => ({ split: sizeIn("M", "/s") });
+const FAILOVER = { default: "As the safety rules say", manual: "Manual, despite any rule", automatic: "Automatic" };
 
 /** A setting with a few values, or one that is on or off, needs no control here. @type {Record<string, Record<string, Row>>} */
 export const GROUPS = {
@@ -34,7 +35,7 @@ export const GROUPS = {
       () => ({ split: several("team=web") }),
     ],
     passive: [
-      "Its labels then bring it no forwards and no access to other VMs. Rules still protect it. A copy is passive at first.",
+      "Its labels then bring it no forwards and no access to other VMs. Firewall rules still apply. A copy is passive at first.",
     ],
   },
   "Starting and failover": {
@@ -50,9 +51,10 @@ export const GROUPS = {
     ],
     failover: [
       "Automatic starts it elsewhere when its node is lost. That needs Ceph, or a replica, which loses the last writes.",
+      () => oneOf(Object.keys(FAILOVER), FAILOVER),
     ],
     max_loss: [
-      "An automatic failover that would lose more waits for a person. Empty follows the replica's interval.",
+      "An automatic failover that would lose more waits for a person. Empty follows the rules, or the replica's interval.",
       () => suggesting(["2m", "5m", "15m", "1h"]),
     ],
   },

@@ -1,4 +1,4 @@
-// The overview: what is wrong now and what to do about it, then nodes, VMs and recent events.
+// The overview: what is wrong now and what to do about it, then the safety of the VMs, nodes and recent events.
 import Alpine from "@alpinejs/csp";
 import { restoreLost } from "../actions/backups/lost.js";
 import { acknowledge } from "../actions/checks.js";
@@ -14,6 +14,7 @@ import { hasScope } from "../logic/rights.js";
 import { quorumText, stateShape } from "../logic/states.js";
 import { coalesce } from "../store/coalesce.js";
 import { resource } from "../store/resource.js";
+import { followSafety } from "../store/safety.js";
 import { store, whyNotAllowed } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { eventList } from "../ui/lists.js";
@@ -22,6 +23,7 @@ import { svg } from "../ui/render.js";
 import { runningTasks, taskSummary } from "../ui/task-list.js";
 import { view } from "../ui/view.js";
 import html from "./overview.html";
+import { safetySection } from "./overview-safety.js";
 
 const SHAPE_ORDER = ["failed", "silent", "busy", "running", "paused", "off"];
 
@@ -88,10 +90,13 @@ function actionsFor({ silentNode, check, remedy = "" }) {
   ];
 }
 
-function headline() {
+/** @param {readonly Api.VmSafety[]} lines */
+function headline(lines) {
   const number = found().length;
   if (number) return `${number === 1 ? "One thing needs" : `${number} things need`} your attention.`;
   if (store.connection === "lost") return "The current state is not known.";
+  const short = lines.filter(({ state }) => state === "short").length;
+  if (short) return `${short === 1 ? "One VM is" : `${short} VMs are`} not as safe as was asked.`;
   return checks.reports ? "Everything is fine." : "Checking the nodes…";
 }
 
@@ -102,6 +107,7 @@ export default view(html, (life) => {
   const statuses = resource(life, () => "/backup-status");
   /** @type {import("../store/resource.js").Resource<Api.BackupTarget[]>} */
   const targets = resource(life, () => (hasScope(store.session) ? "" : "/backup-targets"));
+  const safety = followSafety(life);
   life.watch(
     () => statuses.value,
     (backups) => backups && Object.assign(checks, { backups }),
@@ -111,7 +117,8 @@ export default view(html, (life) => {
   life.watch(states, () => life.root.querySelector(".split")?.replaceChildren(...stateBar()));
   return {
     found,
-    headline,
+    headline: () => headline(safety().lines ?? []),
+    safety: safetySection(safety),
     actionsFor,
     states,
     events,

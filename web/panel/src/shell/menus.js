@@ -25,6 +25,7 @@ export function showHelp() {
       [typed("web-*"), "The whole name"],
       [typed("10.77.1."), "Start of the address"],
       [typed("node=n1 status=running"), "Node and state"],
+      [typed("safety=short"), "Safety: safe, healing, short or none"],
       [typed("template=debian-13"), "Template"],
       [typed('team="web shop"'), "Label"],
     ],

@@ -14,10 +14,13 @@ import { store } from "./store.js";
  * @template T
  * @param {Life} life
  * @param {() => string} path an empty path reads nothing
- * @param {{seconds?: number, followsChanges?: boolean}} [options] `seconds` is the time between reads without a change
+ * @param {object} [options]
+ * @param {number} [options.seconds] the time between reads without a change
+ * @param {boolean} [options.followsChanges]
+ * @param {() => number} [options.revision] grows with the changes that it follows
  * @returns {Resource<T>}
  */
-export function resource(life, path, { seconds = 30, followsChanges = true } = {}) {
+export function resource(life, path, { seconds = 30, followsChanges = true, revision = () => store.revision } = {}) {
   /** @type {Resource<T>} */
   const state = Alpine.reactive({ value: undefined, problem: undefined });
   let shown = "";
@@ -33,7 +36,7 @@ export function resource(life, path, { seconds = 30, followsChanges = true } = {
     Object.assign(state, wanted === shown ? {} : { value: undefined }, outcome);
     shown = wanted;
   }, 300);
-  life.watch(() => `${path()} ${followsChanges && store.revision}`, load);
+  life.watch(() => `${path()} ${followsChanges && revision()}`, load);
   life.every(seconds * 1000, load);
   return state;
 }

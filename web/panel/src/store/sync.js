@@ -1,7 +1,7 @@
 // Keeps the store current. An event says which part has changed, and that part is read again. Usage, the progress of
 // tasks and the quorum have no events, so they are read at intervals. A failed read keeps the last data.
 import { hooks, problemOf, read, readWithHeaders } from "../api/client.js";
-import { completeNode, completeVm } from "../logic/defaults.js";
+import { asInRequests, completeNode, completeVm } from "../logic/defaults.js";
 import { isUser } from "../logic/rights.js";
 import { hasFailed, isBehind } from "../logic/states.js";
 import { coalesce } from "./coalesce.js";
@@ -54,7 +54,8 @@ const READERS = {
   async settings() {
     /** @type {Api.VmSetting[]} */
     const all = await read("/schema/vm-settings");
-    store.settings = Object.freeze(all.filter(({ since }) => since <= (store.cluster?.feature_level ?? 4)));
+    const supported = all.filter(({ since }) => since <= (store.cluster?.feature_level ?? 4));
+    store.settings = Object.freeze(supported.map(asInRequests));
   },
   async net() {
     store.net = await read("/net");

@@ -8,10 +8,10 @@ const STEP = 50;
 const HTML = `<div x-view="list"></div>
 <p class="below" :hidden="rest() <= 0"><button class="btn" @click="more()" x-text="moreText()"></button></p>`;
 
-/** @template Row @param {Parameters<typeof table<Row>>[0]} options */
-export function longTable(options) {
+/** @template Row @param {Parameters<typeof table<Row>>[0]} options @param {number} [first] rows */
+export function longTable(options, first = STEP) {
   return view(HTML, () => {
-    const shown = Alpine.reactive({ rows: STEP });
+    const shown = Alpine.reactive({ rows: first });
     const rest = () => (options.rows()?.length ?? 0) - shown.rows;
     return {
       list: table({ ...options, rows: () => options.rows()?.slice(0, shown.rows) }),

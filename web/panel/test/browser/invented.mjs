@@ -10,6 +10,7 @@ import { pageSteps } from "./invented/page-steps.mjs";
 import { PAGES } from "./invented/pages.mjs";
 import { personSteps } from "./invented/person-steps.mjs";
 import { replicaSteps } from "./invented/replica-steps.mjs";
+import { safetySteps } from "./invented/safety-steps.mjs";
 import { serve } from "./invented/server.mjs";
 import {
   assertFitsPhone,
@@ -43,6 +44,8 @@ const IDENTIFIERS = new Set([
   "phase",
   "at",
   "since",
+  "by_rule",
+  "off",
 ]);
 
 /** Appends markup and a long word to every other text. */
@@ -201,6 +204,7 @@ const steps = {
   ...personSteps,
   ...backupSteps,
   ...replicaSteps,
+  ...safetySteps,
   ...forwardSteps,
   ...firewallSteps,
 

@@ -21,8 +21,8 @@ test("a replica is stale only after its deadline", () => {
 
 test("a VM without a lease says since when and why", () => {
   const text = (fields) => protectionText({ since: time(0), max_loss: 200, ...fields }, 300_000).text;
-  assert.equal(text({ protected: true }), "Protected: a failover loses at most 200 s.");
-  assert.equal(text({ protected: false, why: "it is moving" }), "Unprotected for 5 min: it is moving.");
+  assert.equal(text({ protected: true }), "Ready to fail over; that loses at most 200 s.");
+  assert.equal(text({ protected: false, why: "it is moving" }), "Not ready to fail over for 5 min: it is moving.");
 });
 
 test("a plan says how much is lost", () => {

@@ -1,8 +1,9 @@
 // Filtering, ordering and describing VMs.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { filterTerm } from "../../src/logic/addresses.js";
 import { completeVm } from "../../src/logic/defaults.js";
-import { filterTerm, filterVms, withStatus } from "../../src/logic/filter.js";
+import { filterVms, withStatus } from "../../src/logic/filter.js";
 import { findings } from "../../src/logic/findings.js";
 import { keepOrder, rowWindow, sortVms } from "../../src/logic/order.js";
 import { quorumText, vmReason, vmState } from "../../src/logic/states.js";

@@ -7,8 +7,8 @@ import { read } from "../../api/client.js";
 import { EXPIRES, expiryText } from "../../logic/expiry.js";
 import { sizeInput, sizeValue } from "../../logic/format.js";
 import { LABELS_HINT, labelPatch, labelsText, parseLabels } from "../../logic/labels.js";
+import { ownValue } from "../../logic/origins.js";
 import { settingFields, settingText, settingValue } from "../../logic/setting-fields.js";
-import { valueIn } from "../../logic/settings.js";
 import { sizeIn } from "../../logic/splits.js";
 import { enqueue } from "../../store/queue.js";
 import { hosts, store } from "../../store/store.js";
@@ -114,7 +114,7 @@ export function askToResize(vm) {
 
 /** @param {Vm} vm */
 export function askForSettings(vm) {
-  const fields = settingFields(store.settings, (setting) => settingText(valueIn(setting, vm)), {
+  const fields = settingFields(store.settings, (setting) => settingText(ownValue(setting, vm)), {
     nodes: hosts().filter(({ name }) => name === vm.node),
     hosts: hosts(),
     vms: store.vms.map(({ name }) => name).filter((name) => name !== vm.name),

@@ -3,8 +3,8 @@ import { added, MAY_CLOSE, nameField, queued } from "../../actions/templates.js"
 import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { sentence, sizeInput } from "../../logic/format.js";
+import { ownInterval, ownValue } from "../../logic/origins.js";
 import { asFile } from "../../logic/recipe.js";
-import { valueIn } from "../../logic/settings.js";
 import { putVm, store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 
@@ -39,7 +39,7 @@ export async function showFile(vm) {
   /** @type {Api.CloudInit} */
   const cloudInit = await read(`/vms/${vm.id}/cloud-init`);
   const versioned = (/** @type {Api.TemplateRef} */ { name, version }) => `${name}@${version}`;
-  const settings = store.settings.filter((setting) => valueIn(setting, vm) !== setting.default);
+  const settings = store.settings.filter((setting) => ownValue(setting, vm) !== setting.default);
   const all = {
     name: vm.name,
     template: vm.template.name && versioned(vm.template),
@@ -52,12 +52,15 @@ export async function showFile(vm) {
     cd: vm.cd && versioned(vm.cd),
     bridges: vm.bridges,
     labels: vm.labels,
-    ...Object.fromEntries(settings.map((setting) => [setting.name, valueIn(setting, vm)])),
+    ...Object.fromEntries(settings.map((setting) => [setting.name, ownValue(setting, vm)])),
     ...cloudInit,
   };
   const isEmpty = (/** @type {unknown} */ value) =>
     value == null || value === "" || (typeof value === "object" && !Object.keys(value).length);
+  /** @type {Record<string, unknown>} */
   const fields = Object.fromEntries(Object.entries(all).filter(([, value]) => !isEmpty(value)));
+  const every = ownInterval(vm);
+  fields.replica_every = every && `${every}s`;
   ask({
     title: `${vm.name} as a file`,
     text: "waifuctl apply creates or changes a VM from it. It describes the VM, and has none of its data.",

@@ -4,7 +4,8 @@ import { canFailOver } from "../../actions/failover.js";
 import { labelLinks } from "../../logic/addresses.js";
 import { moment, size } from "../../logic/format.js";
 import { diskTotal } from "../../logic/order.js";
-import { protectionText, replicaText } from "../../logic/replicas.js";
+import { isOff, originNote, replicaFact } from "../../logic/origins.js";
+import { protectionText } from "../../logic/replicas.js";
 import { hasDevice, settingFact, valueIn } from "../../logic/settings.js";
 import { resource } from "../../store/resource.js";
 import { store } from "../../store/store.js";
@@ -26,19 +27,26 @@ function facts(vm) {
   const { name, version } = vm.template;
   /** @param {Api.VmSetting} setting */
   const isNotable = (setting) =>
-    valueIn(setting, vm) !== setting.default || (setting.name === "failover" && canFailOver(vm));
+    setting.name === "failover"
+      ? vm.failover === "automatic" || canFailOver(vm) || isOff(vm, "failover")
+      : valueIn(setting, vm) !== setting.default;
+  /** @param {Api.VmSetting} setting @returns {[string, Cell]} */
+  function withOrigin(setting) {
+    const [label, value] = settingFact(setting, { failover: "manual", ...vm });
+    return [label, value && [value, originNote(vm, setting.name)]];
+  }
   // Those that wait for a start are hardware, and on that tab. The firewall's section shows `outside`.
   const settings = store.settings.filter(
     (setting) => !setting.waits && setting.name !== "outside" && isNotable(setting),
   );
   return [
-    ...settings.map((setting) => settingFact(setting, vm)),
+    ...settings.map(withOrigin),
     ["In the LAN", vm.status.lan_addresses?.join(", ") ?? ""],
     ["Not in snapshots and backups", leftOut(vm)],
     ["CPUs", vm.cpus],
     ["Memory", size(vm.memory)],
     ["Disks", size(diskTotal(vm) || undefined)],
-    ["Replica", vm.status.replica ? replicaText(vm.status.replica, store.now) : ""],
+    ["Replica", replicaFact(vm, store.now)],
     ["If its node is lost", vm.status.protection ? protectionText(vm.status.protection, store.now) : ""],
     ["Template", name ? [{ text: name, href: `/templates/${name}` }, ` ${version.slice(0, 8)}`] : "None"],
     ["cloud-init", vm.status.cloud_init_done ? "Finished" : ""],

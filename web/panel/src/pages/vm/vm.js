@@ -1,10 +1,11 @@
 // The page of one VM: /vms/NAME/TAB. The list beside it keeps its filter, and its links keep the tab.
 import { query } from "../../logic/addresses.js";
-import { filterVms } from "../../logic/filter.js";
+import { asksForSafety, filterVms } from "../../logic/filter.js";
 import { memo } from "../../logic/memo.js";
 import { sortVms } from "../../logic/order.js";
 import { vmState } from "../../logic/states.js";
 import { followVm, route, setQuery } from "../../store/route.js";
+import { followSafety } from "../../store/safety.js";
 import { store, vmIdOf } from "../../store/store.js";
 import { view } from "../../ui/view.js";
 import { details } from "./details.js";
@@ -15,18 +16,20 @@ const RAIL_MAX = 100;
 
 const current = () => store.vms.find((vm) => (route.vmId ? vm.id === route.vmId : vm.name === route.parts[1]));
 
-const rail = memo(
-  () => [store.vms, route.query.q ?? "", route.parts[1]],
-  (all, filter, name) => {
-    const { vms: matching, mistake } = filterVms(all, filter);
-    const vms = sortVms(matching, "name");
-    const first = Math.max(0, Math.min(vms.findIndex((vm) => vm.name === name) - RAIL_MAX / 2, vms.length - RAIL_MAX));
-    const note = vms.length > RAIL_MAX ? `${vms.length - RAIL_MAX} more match. Narrow the filter to see them.` : "";
-    return { vms: vms.slice(first, first + RAIL_MAX), note: mistake || note };
-  },
-);
+/**
+ * @param {readonly Vm[]} all @param {string} filter @param {string | undefined} name
+ * @param {import("../../logic/filter.js").Safety} safety
+ */
+function rail(all, filter, name, safety) {
+  const { vms: matching, mistake } = filterVms(all, filter, safety);
+  const vms = sortVms(matching, "name");
+  const first = Math.max(0, Math.min(vms.findIndex((vm) => vm.name === name) - RAIL_MAX / 2, vms.length - RAIL_MAX));
+  const note = vms.length > RAIL_MAX ? `${vms.length - RAIL_MAX} more match. Narrow the filter to see them.` : "";
+  return { vms: vms.slice(first, first + RAIL_MAX), note: mistake || note };
+}
 
 export default view(html, (life) => {
+  const safety = followSafety(life, () => asksForSafety(route.query.q ?? ""));
   life.watch(
     () => `${route.parts} ${route.vmId} ${current()?.name}`,
     () => {
@@ -47,7 +50,7 @@ export default view(html, (life) => {
     route,
     isCurrent: (/** @type {Vm} */ vm) => vm.id === route.vmId,
     isNameTaken: () => Boolean(vmIdOf(route.parts[1])),
-    rail,
+    rail: memo(() => [store.vms, route.query.q ?? "", route.parts[1], safety()], rail),
     content: memo(
       () => [current()?.id],
       () => {

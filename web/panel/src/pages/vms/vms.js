@@ -3,13 +3,14 @@ import Alpine from "@alpinejs/csp";
 import { labelLinks, query } from "../../logic/addresses.js";
 import { addressesOf } from "../../logic/cards.js";
 import { expiryText } from "../../logic/expiry.js";
-import { filterState, filterVms, withStatus } from "../../logic/filter.js";
+import { asksForSafety, filterState, filterVms, withStatus } from "../../logic/filter.js";
 import { age, count, fraction, percent, size, sizeOf, UNKNOWN, word } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
 import { diskTotal, keepOrder, sortVms } from "../../logic/order.js";
 import { protectionText, replicaText } from "../../logic/replicas.js";
 import { vmReason, vmState } from "../../logic/states.js";
 import { route, setQuery } from "../../store/route.js";
+import { followSafety } from "../../store/safety.js";
 import { store } from "../../store/store.js";
 import { lazy } from "../../ui/lazy.js";
 import { view } from "../../ui/view.js";
@@ -32,21 +33,22 @@ const COLUMNS = [
 const filter = () => route.query.q ?? "";
 const sort = () => route.query.sort ?? "name";
 
-/** Shortcuts for the states that some VM has. */
-const stateFilters = memo(
-  () => [store.vms, filter(), route.query.sort],
-  (vms, text, order) => {
-    const states = [...new Set(["running", "stopped", ...vms.map(filterState)])];
-    const chosen = /(?:^|\s)status=(\S*)/.exec(text)?.[1] ?? "";
-    const candidates = filterVms(vms, withStatus(text, "")).vms;
-    return ["", ...states].map((state) => ({
-      title: state ? word(state) : "All",
-      count: candidates.filter((vm) => !state || filterState(vm) === state).length,
-      href: `/vms${query({ q: withStatus(text, state), sort: order })}`,
-      current: state === chosen ? "true" : null,
-    }));
-  },
-);
+/**
+ * Shortcuts for the states that some VM has.
+ * @param {readonly Vm[]} vms @param {string} text @param {string | undefined} order
+ * @param {import("../../logic/filter.js").Safety} safety
+ */
+function stateFilters(vms, text, order, safety) {
+  const states = [...new Set(["running", "stopped", ...vms.map(filterState)])];
+  const chosen = /(?:^|\s)status=(\S*)/.exec(text)?.[1] ?? "";
+  const candidates = filterVms(vms, withStatus(text, ""), safety).vms;
+  return ["", ...states].map((state) => ({
+    title: state ? word(state) : "All",
+    count: candidates.filter((vm) => !state || filterState(vm) === state).length,
+    href: `/vms${query({ q: withStatus(text, state), sort: order })}`,
+    current: state === chosen ? "true" : null,
+  }));
+}
 
 /** @param {Vm} vm @returns {Piece} */
 function cpu({ status: { cpu_percent }, cpus }) {
@@ -78,10 +80,11 @@ export default view(html, (life) => {
   const ticked = Alpine.reactive({ ids: /** @type {ReadonlySet<string>} */ (new Set()) });
   let lastClicked = "";
   let before = { key: "", vms: /** @type {readonly Vm[]} */ ([]) };
+  const safety = followSafety(life, () => asksForSafety(filter()));
   const shown = memo(
-    () => [store.vms, filter(), sort()],
-    (all, text, order) => {
-      const { vms, mistake } = filterVms(all, text);
+    () => [store.vms, filter(), sort(), safety()],
+    (all, text, order, known) => {
+      const { vms, mistake } = filterVms(all, text, known);
       const key = `${order} ${text}`;
       const sorted = sortVms(vms, order);
       before = { key, vms: Object.freeze(key === before.key ? keepOrder(sorted, before.vms) : sorted) };
@@ -105,7 +108,7 @@ export default view(html, (life) => {
   return {
     store,
     filter,
-    stateFilters,
+    stateFilters: memo(() => [store.vms, filter(), route.query.sort, safety()], stateFilters),
     shown,
     selected,
     ticked,

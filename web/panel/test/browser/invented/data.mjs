@@ -6,6 +6,7 @@ import { inventFirewall } from "./firewall.mjs";
 import { inventForwards } from "./forwards.mjs";
 import { inventObjects } from "./objects.mjs";
 import { inventReplicas } from "./replicas.mjs";
+import { withSafety } from "./safety.mjs";
 import { inventSso } from "./sso.mjs";
 
 const GIB = 2 ** 30;
@@ -176,7 +177,7 @@ export function inventCluster(count = NAMES.length) {
     silent_node: SILENT,
   };
   const mesh = (index) => ({ key: `${"A".repeat(43)}=`, endpoint: `192.0.2.${index + 1}:7444` });
-  return {
+  const answers = {
     "/session": {
       name: "admin",
       person: "admin",
@@ -332,4 +333,5 @@ export function inventCluster(count = NAMES.length) {
     "DELETE /vms/*": {},
     "PUT /vms/*/cloud-init": { warnings: [] },
   };
+  return withSafety(answers, ago);
 }

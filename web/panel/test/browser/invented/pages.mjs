@@ -9,6 +9,7 @@ export const PAGES = [
   ["vm", VM, /peak [\d.]+ MiB/],
   ["replica-stale", "/vms/dns-1", "The last round failed"],
   ["replica-silent", "/vms/nextcloud", "Fail over…"],
+  ["replica-off", "/vms/shop-web-2", "switched off for this VM"],
   ["vm-closed", "/vms/shop-db-2", "Who can reach it"],
   ["vm-expires", "/vms/ci-runner-1", "Who can reach it"],
   ["vm-hardware", `${VM}/hardware`, "uploads"],
@@ -82,6 +83,9 @@ export const DIALOGS = [
   ["replica-new", "/vms/wiki", "More actions", "Replicate…"],
   ["replica-interval", VM, "More actions", "Change replica interval…"],
   ["replica-delete", "/vms/nextcloud", "More actions", "Delete replica…"],
+  ["replica-rules", "/vms/nextcloud", "More actions", "Leave replica to the rules…"],
+  ["safety-rules", "/", "Safety rules…"],
+  ["safety-rule", "/", "Safety rules…", "Add a rule…"],
   ["failover-move", VM, "More actions", "Fail over…"],
   ["failover-node", "/nodes/ume", "Fail over…"],
 ];

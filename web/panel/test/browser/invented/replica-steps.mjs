@@ -59,7 +59,7 @@ export const replicaSteps = {
     await open(page, cluster, "/vms");
     await sees(entry(page, "shop-web-1"), /Replica on momo, every 1 h: 1\d min old$/);
     await sees(entry(page, "dns-1"), /every 90 s: stale, 4\d min old. The last round failed: pool default on kaki/);
-    await sees(entry(page, "dns-1"), /Unprotected for 4\d min: a failover could lose more than 260 s/);
+    await sees(entry(page, "dns-1"), /Not ready to fail over for 4\d min: a failover could lose more than 260 s/);
     await sees(entry(page, "nextcloud"), /ume is silent.* Replica on kaki, every 1 min: stale/);
     await sees(entry(page, "git"), "no complete copy");
     const { id, name, status } = vmOf(cluster, "git");
@@ -170,7 +170,7 @@ export const replicaSteps = {
     assert.doesNotMatch(await page.getByRole("menu").innerText(), /replica/i);
     await menuItem(page, "Edit settings…").click();
     const patch = page.waitForRequest((request) => request.method() === "PATCH");
-    await submit(page, "Save", { Failover: { option: "Manual" } });
+    await submit(page, "Save", { Failover: { option: "manual" } });
     assert.deepEqual((await patch).postDataJSON(), { failover: "manual" });
     await sees(dialog(page), "cannot do that");
     await closeDialog(page);
