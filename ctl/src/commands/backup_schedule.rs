@@ -61,7 +61,7 @@ pub(crate) struct Args {
 }
 
 #[derive(Debug, clap::Args)]
-struct Guards {
+pub(super) struct Guards {
     /// When to boot the newest backup of each VM for a test: sun, "sat 22:30" [default time: 05:00]
     #[arg(long, value_name = "[DAYS] [HH:MM]", group = "when", requires = "covered", conflicts_with = "cluster")]
     boot_test: Option<BootTimes>,
@@ -77,6 +77,10 @@ struct Guards {
 }
 
 impl Guards {
+    pub(super) fn of(Safeguards { boot_test, copy_to }: Safeguards) -> Self {
+        Self { boot_test, no_boot_test: false, copy_to, no_copy_to: false }
+    }
+
     /// What these options make of the old ones.
     fn over(&self, old: &Safeguards) -> Safeguards {
         let Safeguards { boot_test, copy_to } =

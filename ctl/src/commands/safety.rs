@@ -1,6 +1,9 @@
 //! `safety`: shows how safe each VM is, and sets the rules that keep it so.
 
-use super::{backup_schedule as schedule, selection::labels};
+use super::{
+    backup_schedule::{self as schedule, Guards},
+    selection::labels,
+};
 use crate::{
     confirm,
     context::Context,
@@ -23,6 +26,7 @@ use waifud_api::{
     safety::VmSafety,
 };
 use waifud_model::{
+    backup::BootTimes,
     failover::FailoverPolicy,
     labels::{Label, Labels},
     lease::MaxLoss,
@@ -101,6 +105,12 @@ struct SetArgs {
     /// Keep the newest backup of each of so many hours, days, weeks and months: 7d,4w,6mo
     #[arg(long, value_name = "RULE", group = "terms")]
     keep: Option<Keep>,
+    /// Boot the newest backup of each VM for a test: sun, "sat 22:30"
+    #[arg(long, value_name = "[DAYS] [HH:MM]", group = "terms")]
+    boot_test: Option<BootTimes>,
+    /// Copy the backups into this second target
+    #[arg(long, value_name = "TARGET", group = "terms")]
+    copy_to: Option<TargetName>,
     /// The backup target, if there are several
     #[arg(long, value_name = "NAME")]
     target: Option<TargetName>,
@@ -167,13 +177,16 @@ async fn rule_for(context: &Context, labels: &Labels) -> Result<SafetyRuleSpec, 
 }
 
 async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
-    let SetArgs { covered, replica, failover, max_loss, backup_at, keep, target, dry_run } = args;
+    let SetArgs { covered, replica, failover, max_loss, backup_at, keep, boot_test, copy_to, target, dry_run } = args;
     let labels = labels(covered.label)?;
-    let backups = (backup_at.is_some() || keep.is_some()).then(|| BackupSchedule {
+    let has_backups = backup_at.is_some() || keep.is_some() || boot_test.is_some() || copy_to.is_some();
+    let backups = has_backups.then(|| BackupSchedule {
         labels: Some(labels.clone()),
         target,
         at: backup_at,
         keep,
+        boot_test,
+        copy_to,
         ..Default::default()
     });
     // Both halves are checked before one is changed.
@@ -198,7 +211,9 @@ async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
     }
     match backups {
         Some(wanted) if dry_run => context.hint(&format!("{}: would get the backup schedule", wanted.name())),
-        Some(wanted) => schedule::change(context, &wanted, Default::default(), false).await?,
+        Some(wanted) => {
+            schedule::change(context, &wanted, Default::default(), &Guards::of(wanted.safeguards()), false).await?;
+        }
         None => {}
     }
     if !dry_run {
@@ -220,8 +235,14 @@ async fn checked_schedule(context: &Context, wanted: BackupSchedule) -> Result<B
     let covered = SafetyRuleSpec::of(wanted.labels.clone().unwrap_or_default());
     let mut spec = fields(&covered);
     spec.extend(
-        [("target", json!(target)), ("at", json!(wanted.at)), ("keep", json!(wanted.keep))]
-            .map(|(name, value)| (name.to_owned(), value)),
+        [
+            ("target", json!(target)),
+            ("at", json!(wanted.at)),
+            ("keep", json!(wanted.keep)),
+            ("boot_test", json!(wanted.boot_test)),
+            ("copy_to", json!(wanted.copy_to)),
+        ]
+        .map(|(name, value)| (name.to_owned(), value)),
     );
     spec.retain(|_, value| !value.is_null());
     let batch = ObjectBatch { put: vec![ObjectSpec(spec)], ..ObjectBatch::default() };

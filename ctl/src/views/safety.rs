@@ -39,6 +39,10 @@ impl Row for VmSafety {
             (None, Some(Survivor::Backup)) => "by backup restore".to_owned(),
             (None, _) => "nowhere".to_owned(),
         };
+        let booted = match &self.backup.boot_test {
+            Some(test) if test.has_failed() => Cell { text: test.result.clone(), tone: Tone::Bad },
+            _ => style.since(self.backup.booted_at).into(),
+        };
         let advice = match (&self.why, &self.to_do) {
             (Some(why), Some(to_do)) => Some(format!("{why}. To do: {to_do}")),
             (why, to_do) => why.clone().or(to_do.clone()),
@@ -51,7 +55,7 @@ impl Row for VmSafety {
             starts.into(),
             style.since(self.backup.newest.as_ref().map(|newest| newest.created_at)).into(),
             style.since(self.backup.verified_at).into(),
-            style.since(self.backup.booted_at).into(),
+            booted,
             Cell::or_dash(advice),
         ]
     }

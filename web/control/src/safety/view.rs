@@ -133,6 +133,9 @@ fn verdict(
     } else {
         SafetyState::None
     };
+    if let Some(test) = line.backup.boot_test.as_ref().filter(|test| test.is_skipped()) {
+        return (state, Some(test.to_string()), None);
+    }
     let to_do = match has_target {
         _ if is_scheduled || vm.is_job() => return (state, None, None),
         true => "waifuctl safety set --all --backup-at 03:00 --keep 7d,4w",
@@ -150,6 +153,8 @@ fn lack_of_backups(vm: &Vm, status: &BackupStatus, now: Timestamp) -> Option<(St
         Some((format!("its last backup has failed: {why}"), format!("mend that; then: waifuctl backup create {name}")))
     } else if is(Coverage::Overdue) || (is(Coverage::None) && status.next_at.is_none_or(|at| now.since(at.0) > LATE)) {
         Some(("its backup is overdue".to_owned(), format!("waifuctl backup create {name}")))
+    } else if let Some(test) = status.boot_test.as_ref().filter(|test| test.has_failed()) {
+        Some((test.to_string(), test.remedy()))
     } else if !status.left_out.is_empty() {
         let devices = Vec::from_iter(status.left_out.iter().map(ToString::to_string)).join(",");
         Some((

@@ -47,7 +47,8 @@ export const newestBackup = ({ vm, backup }, now) =>
   backup.newest ? { text: ago(backup.newest.created_at, now), href: backupsTabOf(vm) } : "none";
 
 /** @param {Api.VmSafety} line @param {number} now @returns {Cell} */
-export const bootTest = ({ backup }, now) => ago(backup.booted_at, now);
+export const bootTest = ({ backup }, now) =>
+  backup.boot_test?.result === "failed" ? { shape: "failed", text: "Failed" } : ago(backup.booted_at, now);
 
 /** What it lacks, and the one thing to do. @param {Api.VmSafety} line @param {number} now @returns {Piece[]} */
 export function advice({ why, to_do }, now) {
