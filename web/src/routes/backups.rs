@@ -263,7 +263,7 @@ pub(super) async fn directory(
     Path(id): Path<Sha256>,
     Query(query): Query<BackupFileQuery>,
 ) -> Result<Response, Failure> {
-    let found = backup::find_for(&app, &caller, id).await?;
+    let found = backup::find_files(&app, &caller, id).await?;
     Ok(uncached(Json(app.backups.directory(&found, query).await?).into_response()))
 }
 
@@ -277,7 +277,7 @@ pub(super) async fn file(
     Path(id): Path<Sha256>,
     Query(query): Query<BackupFileQuery>,
 ) -> Result<Response, Failure> {
-    let found = backup::find_for(&app, &caller, id).await?;
+    let found = backup::find_files(&app, &caller, id).await?;
     let (size, bytes) = app.backups.file(&found, query).await?;
     backup::note_reading(&app, &caller, &found).await;
     Ok(attachment(&app, caller, (size, bytes)))
@@ -298,10 +298,10 @@ pub(super) async fn restore_files(
     request: Request,
 ) -> Result<Response, Failure> {
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
-    let found = backup::find_for(&app, &caller, query.backup).await?;
     if let Some(owner) = elsewhere {
         return pass_whole(&app, &caller, vm, owner, request, None).await;
     }
+    let found = backup::find_files(&app, &caller, query.backup).await?;
     // If the client leaves, the guest is still tidied up.
     let restore = async move { Ok(Json(put_back::run(&app, &caller, (&vm, &found), query).await?).into_response()) };
     request_id::detached(restore).await

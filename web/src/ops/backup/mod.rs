@@ -78,6 +78,11 @@ pub(crate) async fn find_for(app: &App, caller: &Caller, id: Sha256) -> Result<B
     Ok(backup)
 }
 
+/// The backup whose files an operator wants to read, or its copy if only that one's target answers.
+pub(crate) async fn find_files(app: &App, caller: &Caller, id: Sha256) -> Result<Backup, Failure> {
+    Ok(copy::reachable(app, find_for(app, caller, id).await?).await?.0)
+}
+
 async fn is_covered(app: &App, scope: &Scope, id: Sha256, manifest: Option<Labels>) -> Result<(), Failure> {
     let scope = scope.clone();
     match app.consensus.read(move |view| view.try_backup(&scope, id, manifest.as_ref())).await? {
