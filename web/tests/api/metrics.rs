@@ -1,11 +1,11 @@
 //! `/metrics`: series that can be summed, both text formats, and the alert rules and the dashboard that use them.
 
 use crate::{
-    fixture::{Cluster, DEADLINE, get, node_id},
+    fixture::{Cluster, DEADLINE, get, json, node_id},
     vms::web_1,
 };
 use axum::body::Body;
-use http::{HeaderValue, Request};
+use http::{HeaderValue, Method, Request};
 use waifud_model::{
     backup::{Access, BackupCommand},
     command::{Actor, Command},
@@ -87,6 +87,9 @@ async fn alerts_and_dashboard_use_existing_metrics() {
         r#"{"name":"stuck","template":"tiny","node":"n1","labels":{"upkeep":"fails","danger":"x"}}"#,
     )
     .await;
+    // No node heals here, so that VM stays short of this rule.
+    let rule = json(Method::PUT, "/api/v1/objects/safety_rule/@all", r#"{"all":true,"replica":"1m"}"#);
+    assert!(node.call(rule).await.status.is_success());
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();
     let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));

@@ -225,6 +225,7 @@ async fn roles_and_scopes_limit_every_kind() {
         -      -      -      -      backup_target
         -      -      -      -      alerts
         -      -      -      -      heartbeat
+        -      read   -      change safety_rule
         -      read   -      change backup_schedule
         read   read   change change snapshot_schedule
         -      -      -      -      sso

@@ -56,7 +56,7 @@ async fn malformed_requests_return_problem_documents() {
         → -
         422 invalid: name: "../x" is not a VM name: only lower-case letters, digits and '-' are allowed
         → -
-        400 invalid: the query is not valid: filter: "colour" cannot be filtered by; there are id, node, status, template and label.<key>
+        400 invalid: the query is not valid: filter: "colour" cannot be filtered by; there are id, node, safety, status, template and label.<key>
         → -
         400 invalid: the query is not valid: colour: there is no such field; possible are filter, limit, after
         → -
