@@ -78,7 +78,11 @@ pub(super) async fn save(
             copy(contents, |bytes| new.write_all(bytes).map_err(fault)).await?;
             new.finish().map_err(fault)
         });
-        copied.await.inspect_err(|_| context.hint(&format!("{shown} is unchanged")))?;
+        copied.await.inspect_err(|_| {
+            if target.exists() {
+                context.hint(&format!("{shown} is unchanged"));
+            }
+        })?;
         if let Some(attributes) = attributes {
             File::open(&target).and_then(|file| attributes.apply(&file)).map_err(fault)?;
         }

@@ -132,6 +132,7 @@ async fn end(context: &Context, name: &VmName, default: bool) -> Result<Vec<Vm>,
     let what = match (&vm.status.replica, &after.status.replica) {
         (_, Some(_)) => "keeps its replica",
         (Some(_), None) => "has no replica any more",
+        (None, None) if default => "gets a replica if a rule asks for one",
         (None, None) => "has no replica",
     };
     context.progress.done(&format!("{name} {what}"), if default { "it follows the safety rules" } else { "" });

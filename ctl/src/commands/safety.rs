@@ -232,6 +232,14 @@ async fn checked_schedule(context: &Context, wanted: BackupSchedule) -> Result<B
             false => format!("name the backup target with --target: {}", targets.join(", ")),
         }));
     };
+    let is_same = |old: &BackupSchedule| (&old.labels, &old.target) == (&wanted.labels, &wanted.target);
+    if (wanted.at.is_none() || wanted.keep.is_none())
+        && !context.client.backup_schedules().await?.value.iter().any(is_same)
+    {
+        return Err(Failure::Usage(
+            "a new backup schedule needs both options, such as --backup-at 03:00 --keep 7d,4w".to_owned(),
+        ));
+    }
     let covered = SafetyRuleSpec::of(wanted.labels.clone().unwrap_or_default());
     let mut spec = fields(&covered);
     spec.extend(

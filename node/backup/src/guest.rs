@@ -117,7 +117,10 @@ impl GuestFiles {
             }
         }
         let has_root = ours.iter().any(|(_, is_root, _)| *is_root);
-        if place.volume.is_some() || (needs_appliance && !has_root) {
+        if let Some(volume) = place.volume.as_ref().filter(|_| !needs_appliance) {
+            return Err(BackupError::NoFile(format!("the disk has no volume {volume}; it has {}", self.choices())));
+        }
+        if needs_appliance && (place.volume.is_some() || !has_root) {
             return appliance::open(readers.lend(self, emulate, &found)?, place);
         }
         ours.retain(|(_, is_root, _)| *is_root == has_root);

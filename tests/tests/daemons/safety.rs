@@ -1,12 +1,16 @@
 //! Safety rules and healing, for VMs that are off.
 
 use super::{
+    backups::add_target,
     lines::{attempt, ctl, refused, shows},
     support::{text, three_with_template},
 };
 use anyhow::{Context as _, Result};
 use std::fs;
-use waifud_tests::cluster::{Cluster, wait};
+use waifud_tests::{
+    cluster::{Cluster, wait},
+    lab::BackupTargets,
+};
 
 /// Waits until a VM has a complete replica with this interval, and returns its node.
 async fn replicated(cluster: &Cluster, name: &str, every: u32) -> Result<String> {
@@ -63,6 +67,23 @@ async fn rule_covers_later_vms_and_yields_to_their_settings() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn loss_is_that_of_the_replica_and_the_advice_works() -> Result<()> {
+    let (cluster, targets) = (three_with_template().await?, BackupTargets::new()?);
+    ctl(&cluster, "create -t disk -n db -m 64M -d 16M --no-start")?;
+    ctl(&cluster, "replicate db --every 1h")?;
+    for name in ["nas", "far"] {
+        add_target(&cluster, &targets, name, &targets.text(name))?;
+    }
+    ctl(&cluster, "backup create db --target nas")?;
+    let line = ctl(&cluster, "safety")?;
+    assert!(line.contains("(replica)"), "{line}");
+    refused(&cluster, "safety set --all --boot-test sun --target nas", "--keep 7d")?;
+    ctl(&cluster, line.split("To do: waifuctl ").nth(1).context("there is no advice")?.trim())?;
+    assert!(!ctl(&cluster, "safety")?.contains("To do"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_replica_is_replaced_and_then_set_aside() -> Result<()> {
     let mut cluster = three_with_template().await?;
     ctl(&cluster, "cluster set --heal-after 30s")?;
@@ -72,6 +93,7 @@ async fn lost_replica_is_replaced_and_then_set_aside() -> Result<()> {
     shows(&cluster, "safety safety=healing", "n2, which has its replica, does not answer").await?;
     shows(&cluster, "history db", "surplus=").await?;
     assert_eq!(replicated(&cluster, "db", 20).await?, "n3");
+    shows(&cluster, "safety", "would have no quorum").await?;
     cluster.start_daemon(2)?;
     shows(&cluster, "disk list --unclaimed", "db.moved-").await?;
 

@@ -73,7 +73,7 @@ impl Readers {
         if loan.appliance.is_none() {
             let lacking = |command| {
                 BackupError::Unsupported(format!(
-                    "{found}; to read that, this node needs libguestfs from the package guestfish: {command}. Or {WHOLE_DISK}"
+                    "{found}; to read that, this node needs libguestfs. Run there: {command}. Or {WHOLE_DISK}"
                 ))
             };
             self.lack().map_or(Ok(()), |command| Err(lacking(command)))?;

@@ -34,6 +34,11 @@ pub(super) fn disk_file(disk: Option<&DiskName>) -> String {
     disk.map_or_else(|| "root.raw".to_owned(), |name| format!("disk-{name}.raw"))
 }
 
+/// The name of the data disk that is in this file.
+pub(super) fn data_disk(file: &str) -> Option<&str> {
+    file.strip_prefix("disk-")?.strip_suffix(".raw")
+}
+
 /// Everything that a restore needs besides the disks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {

@@ -86,8 +86,9 @@ impl Backups {
     async fn opener(&self, backup: &Backup, query: &BackupFileQuery) -> Result<Open> {
         let file = catalog::disk_file(query.disk.as_ref());
         if !backup.disks.contains_key(&file) {
-            let known = backup.disks.keys().cloned().collect::<Vec<_>>().join(", ");
-            return Err(BackupError::NoFile(format!("the backup has no {file}, only {known}")).into());
+            let known = Vec::from_iter(backup.disks.keys().filter_map(|file| catalog::data_disk(file)));
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            return Err(BackupError::NoFile(format!("the backup has no such disk; its data disks are: {known}")).into());
         }
         let repository = self.repository(&self.target(&backup.target).await?).await?;
         let id = backup.id.to_string();

@@ -15,6 +15,9 @@ use waifud_model::{
     vm::{Desired, Vm},
 };
 
+pub(super) const NO_QUORUM: &str = "without its node, the cluster would have no quorum to start it elsewhere";
+pub(super) const MORE_VOTERS: &str = "bring the silent nodes back, or add one that votes: waifud join --witness";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortfall {
     pub(crate) why: String,
@@ -149,10 +152,7 @@ impl<'a> Situation<'a> {
                 return stuck("it has automatic failover, but no replica", format!("waifuctl replicate {name}"));
             }
             _ if vm.desired == Desired::Stopped => return None,
-            _ if !self.has_quorum_without(vm.node) => {
-                let to_do = "bring the silent nodes back, or add one that votes: waifud join --witness".to_owned();
-                return stuck("the cluster would have no quorum without its node", to_do);
-            }
+            _ if !self.has_quorum_without(vm.node) => return stuck(NO_QUORUM, MORE_VOTERS.to_owned()),
             _ => {}
         }
         let replica = vm.moves.replica.as_ref()?;

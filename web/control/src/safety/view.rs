@@ -1,6 +1,6 @@
 //! The table of `waifuctl safety`: what would become of each VM if its node died now.
 
-use super::shortfall::{Course, Situation};
+use super::shortfall::{Course, MORE_VOTERS, NO_QUORUM, Situation};
 use crate::{
     Control,
     error::ControlError,
@@ -25,12 +25,18 @@ use waifud_model::{
 
 /// A first backup may take this long.
 const LATE: Duration = Duration::from_hours(24);
+const SCHEDULE: &str = "waifuctl safety set --all --backup-at 03:00 --keep 7d,4w";
 
 /// The VMs of a scope, by name.
 pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<VmSafety>, ControlError> {
     let situation = Situation::read(control).await?;
-    let read = control.consensus.read(|view| Ok((view.vms_brief()?, !view.backup_targets()?.is_empty())));
-    let (vms, has_target) = read.await?;
+    let read = control.consensus.read(|view| Ok((view.vms_brief()?, view.backup_targets()?)));
+    let (vms, targets) = read.await?;
+    let schedule = match targets.as_slice() {
+        [] => "waifuctl backup target add NAME LOCATION".to_owned(),
+        [_] => SCHEDULE.to_owned(),
+        [first, ..] => format!("{SCHEDULE} --target {}", targets.iter().find(|it| !it.read_only).unwrap_or(first).name),
+    };
     let backups = backup_status::all(control, scope).await?.into_iter();
     let mut backups: BTreeMap<_, _> = backups.filter_map(|status| Some((status.vm.clone()?, status))).collect();
     // The VMs of one node on Ceph need their room together.
@@ -47,7 +53,7 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<VmSafety>, Cont
             heir = chosen.map(|chosen| chosen.name);
         }
         let mut line = outlook(&situation, vm, (owner.name.clone(), heir), backup);
-        (line.state, line.why, line.to_do) = verdict(&situation, vm, &line, has_target);
+        (line.state, line.why, line.to_do) = verdict(&situation, vm, &line, &schedule);
         all.push(line);
     }
     Ok(all)
@@ -64,11 +70,10 @@ fn outlook(
     let is_reached = vm.moves.replica.as_ref().is_some_and(|replica| situation.is_alive(replica.node));
     let replica = status.replica.filter(|replica| is_reached && replica.at.is_some());
     let is_on_ceph = situation.wanted(vm).is_on_ceph;
-    let copies = [
-        backup.newest.as_ref().map(|newest| (newest.created_at, Survivor::Backup)),
-        replica.as_ref().and_then(|replica| Some((replica.at?, Survivor::Replica))),
-    ];
-    let newest = copies.into_iter().flatten().max_by_key(|(at, _)| *at).filter(|_| !is_on_ceph);
+    // A failover starts the replica, also if a backup is newer.
+    let in_replica = replica.as_ref().and_then(|replica| Some((replica.at?, Survivor::Replica)));
+    let in_backup = backup.newest.as_ref().map(|newest| (newest.created_at, Survivor::Backup));
+    let newest = in_replica.or(in_backup).filter(|_| !is_on_ceph);
     let starts_on = heir.or(replica.map(|replica| replica.node)).filter(|_| situation.has_quorum_without(vm.node));
     let is_ready = match is_on_ceph {
         true => !vm.spec.failover.is_manual() && !vm.has_used_its_tries(situation.now),
@@ -89,12 +94,12 @@ fn outlook(
     }
 }
 
-/// Its state, what it lacks, and what to do. What needs a person comes first.
+/// Its state, what it lacks, and what to do. What needs a person comes first. `schedule` is the step towards backups.
 fn verdict(
     situation: &Situation<'_>,
     vm: &Vm,
     line: &VmSafety,
-    has_target: bool,
+    schedule: &str,
 ) -> (SafetyState, Option<String>, Option<String>) {
     let (name, node, wanted) = (&vm.name, &line.node, situation.wanted(vm));
     let short = |why: String, to_do: String| (SafetyState::Short, Some(why), Some(to_do));
@@ -133,15 +138,13 @@ fn verdict(
     } else {
         SafetyState::None
     };
-    if let Some(test) = line.backup.boot_test.as_ref().filter(|test| test.is_skipped()) {
-        return (state, Some(test.to_string()), None);
+    if line.survives_in.is_some() && situation.nodes.len() > 1 && !situation.has_quorum_without(vm.node) {
+        (state, Some(NO_QUORUM.to_owned()), Some(MORE_VOTERS.to_owned()))
+    } else if !is_scheduled && !vm.is_job() {
+        (state, Some("it has no backup schedule".to_owned()), Some(schedule.to_owned()))
+    } else {
+        (state, line.backup.boot_test.as_ref().filter(|test| test.is_skipped()).map(ToString::to_string), None)
     }
-    let to_do = match has_target {
-        _ if is_scheduled || vm.is_job() => return (state, None, None),
-        true => "waifuctl safety set --all --backup-at 03:00 --keep 7d,4w",
-        false => "waifuctl backup target add NAME LOCATION",
-    };
-    (state, Some("it has no backup schedule".to_owned()), Some(to_do.to_owned()))
 }
 
 /// What its scheduled backups lack, and what to do.
