@@ -61,6 +61,7 @@ fn furnish(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
         "backup create db",
         "backup schedule --all --at 03:00 --keep 7d,4w",
         "backup schedule db --every 1000w --keep 2d",
+        "safety set -l env=prod --replica 1m --failover automatic",
         "snapshot schedule -l env=prod --at 04:00 --keep 3d",
         "cluster sso map admins --role admin",
         "cluster sso map web --role operator --scope team=web --max-vms 3",

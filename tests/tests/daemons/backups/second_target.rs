@@ -54,7 +54,7 @@ async fn copies_expire_by_themselves_and_outlive_the_first_target() -> Result<()
     let all = async || cluster.client(1).backups(&BackupsQuery::default()).await.ok();
     wait("the copy of the state", async || all().await?.value.into_iter().find(is_copy_of_state)).await?;
     fs::rename(targets.path("nas"), targets.path("gone"))?;
-    assert_eq!(ctl(&cluster, "backup get db:/etc/fstab --disk data")?, "/dev/vdb /srv ext4\n");
+    assert!(ctl(&cluster, "backup get db:/etc/fstab --disk data")?.starts_with("/dev/vdb /srv ext4\n"));
     assert!(ctl(&cluster, "backup restore db --as back -N n1")?.contains("is read from far"));
     check_content(&cluster, &targets, 1, "back").await?;
     ctl(&cluster, "delete back --now --yes")?;

@@ -157,7 +157,8 @@ fn lack_of_backups(vm: &Vm, status: &BackupStatus, now: Timestamp) -> Option<(St
     } else if is(Coverage::Overdue) || (is(Coverage::None) && status.next_at.is_none_or(|at| now.since(at.0) > LATE)) {
         Some(("its backup is overdue".to_owned(), format!("waifuctl backup create {name}")))
     } else if let Some(test) = status.boot_test.as_ref().filter(|test| test.has_failed()) {
-        Some((test.to_string(), test.remedy()))
+        let look = if test.screen_on.is_some() { "look at it with backup screen, and " } else { "" };
+        Some((test.to_string(), format!("{look}mend that; then: waifuctl backup verify {name} --boot")))
     } else if !status.left_out.is_empty() {
         let devices = Vec::from_iter(status.left_out.iter().map(ToString::to_string)).join(",");
         Some((
