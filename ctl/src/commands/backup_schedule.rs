@@ -128,6 +128,10 @@ pub(super) async fn in_full(context: &Context, wanted: &BackupSchedule) -> Resul
         all.retain(|target| Some(&target.name) != wanted.copy_to.as_ref());
         if let [only] = all.as_slice() {
             wanted.target = Some(only.name.clone());
+        } else {
+            let mut all = context.client.backup_schedules().await?.value;
+            all.retain(|one| is_same(one, &BackupSchedule { target: one.target.clone(), ..wanted.clone() }));
+            wanted.target = all.pop().filter(|_| all.is_empty()).and_then(|only| only.target);
         }
     }
     Ok(wanted)

@@ -202,10 +202,13 @@ async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
             max_loss: max_loss.or(old.max_loss).filter(|most| most.get().is_some()),
             ..old.clone()
         };
+        let why =
+            "that is the default, and a rule can only ask for more. For one VM: waifuctl set VM --failover manual";
         if rule_terms(&old).is_empty() && rule_terms(&new).is_empty() {
-            let why =
-                "that is the default, and a rule can only ask for more. For one VM: waifuctl set VM --failover manual";
             return Err(Failure::Usage(why.to_owned()));
+        }
+        if failover == Some(FailoverPolicy::Manual) && old.failover.is_none() {
+            context.hint(&format!("--failover manual: {why}"));
         }
         change(context, &new, dry_run).await?;
     }
@@ -271,17 +274,17 @@ async fn unset(context: &Context, args: UnsetArgs) -> Result<(), Failure> {
     };
     let mut schedules = context.value(context.client.backup_schedules().await?);
     schedules.retain(|one| (is_whole || backup) && one.labels.as_ref() == Some(&labels));
+    for BackupSchedule { target, .. } in &schedules {
+        let (covered, ends) = (self::covered(&old), if dry_run { "would end" } else { "ends" });
+        target.iter().for_each(|target| context.hint(&format!("{covered}: the backup schedule for {target} {ends}")));
+    }
     if rule_terms(&new) != rule_terms(&old) {
         change(context, &new, dry_run).await?;
     } else if schedules.is_empty() {
         context.hint(&format!("{}: there is nothing to end; waifuctl safety rules lists all", self::covered(&old)));
     }
-    for BackupSchedule { labels, target, .. } in schedules {
-        let wanted = BackupSchedule { labels, target, ..Default::default() };
-        match wanted.target.as_ref().filter(|_| dry_run) {
-            Some(target) => context.hint(&format!("{}: the schedule for {target} would end", wanted.name())),
-            None => schedule::end(context, &wanted, false).await?,
-        }
+    for BackupSchedule { labels, target, .. } in schedules.into_iter().filter(|_| !dry_run) {
+        schedule::end(context, &BackupSchedule { labels, target, ..Default::default() }, false).await?;
     }
     Ok(())
 }

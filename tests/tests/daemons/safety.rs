@@ -57,6 +57,10 @@ async fn rule_covers_later_vms_and_yields_to_their_settings() -> Result<()> {
     fs::write(&file, export)?;
     ctl(&cluster, &format!("apply -f {} --exact --check", text(&file)))?;
 
+    assert!(ctl(&cluster, "safety set -l env=prod --failover manual")?.contains("can only ask for more"));
+    assert!(ctl(&cluster, "safety set --all --replica 1m --failover automatic")?.contains("is unchanged"));
+    ctl(&cluster, "label early team=a")?;
+    refused(&cluster, "safety set -l team=a --max-loss 40s", "early: no automatic failover can keep")?;
     ctl(&cluster, "replicate spared --default")?;
     replicated(&cluster, "spared", 60).await?;
     refused(&cluster, "safety unset --all", "--yes")?;

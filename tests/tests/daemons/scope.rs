@@ -1,7 +1,7 @@
 //! A team with a scoped token can manage its own VMs through any node. To the team, other VMs do not exist.
 
 use super::{
-    lines::ctl,
+    lines::{ctl, shows},
     support::{https_ca, text, three_with_template},
 };
 use anyhow::{Context, Result};
@@ -158,5 +158,12 @@ async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
     for line in ["device list", "node show n1 -o json", "events --since 1h -o json", "doctor -o json"] {
         assert!(!team(line)?.out.contains(text(shared.path())), "{line}");
     }
+
+    // A replica counts only if the team has asked for it.
+    ctl(cluster, "safety set -l team=web --replica 1m")?;
+    shows(cluster, "show app", "by a rule: replica").await?;
+    let grown = team("set db --memory 66M")?;
+    assert_eq!(grown.code, 0, "{grown:?}");
+    assert!(team("replicate app --every 1h")?.err.contains("quota"));
     Ok(())
 }

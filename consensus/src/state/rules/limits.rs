@@ -9,7 +9,7 @@ use waifud_model::{
     scope::Scope,
     settings,
     size::ByteSize,
-    vm::VmSpec,
+    vm::{Vm, VmSpec},
 };
 
 /// What a VM takes beside its specification.
@@ -99,6 +99,11 @@ pub(in crate::state) fn allow(
     fits_quota(view, (scope, limits), id, before, after, detached)
 }
 
+/// A quota leaves out the replicas that safety rules give, because the team has not asked for them.
+pub(super) fn has_own_replica(vm: &Vm) -> bool {
+    vm.own_safety().replica.flatten().is_some()
+}
+
 pub(super) fn usage(spec: &VmSpec, has_replica: bool) -> Usage {
     Usage::of(spec).and_replica(has_replica)
 }
@@ -122,7 +127,7 @@ pub(super) fn fits_quota(
     let others: Usage = all
         .iter()
         .filter(|brief| brief.vm.id != id)
-        .map(|brief| usage(&brief.vm.spec, brief.vm.moves.replica.is_some()))
+        .map(|brief| usage(&brief.vm.spec, has_own_replica(&brief.vm)))
         .sum();
     let orphans = view.orphans()?.into_iter().filter(|orphans| scope.has(&orphans.labels));
     let orphaned: ByteSize = orphans.flat_map(|orphans| orphans.disks).map(|disk| disk.size).sum();

@@ -24,7 +24,13 @@ pub(in crate::state) fn may_set(view: View<'_>, rule: &SafetyRule) -> Result<(),
         && most.as_secs() <= u64::from(every) + LASTS.as_secs()
     {
         let (every, lease) = (with_unit(every), LASTS.as_secs());
-        bad("max_loss", format!("give more: a failover can lose the {every} between two rounds, and {lease} s"))?;
+        bad(
+            "max_loss",
+            format!(
+                "the rule allows {} s, but a failover can lose the {every} between two rounds, and {lease} s; allow more",
+                most.as_secs()
+            ),
+        )?;
     }
     if view.settings()?.safety_rules.iter().filter(|other| other.labels != rule.labels).count() >= RULES_MAX {
         bad("labels", format!("there are {RULES_MAX} rules already, and no more are possible"))?;

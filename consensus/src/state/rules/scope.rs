@@ -63,8 +63,8 @@ pub(in crate::state) fn may_result_in(
     life.map_or(Ok(()), |most| super::expiry::within(most, before, vm))?;
     let detached_before = before.map(|before| before.history.detached_size()).unwrap_or_default();
     let detached = vm.history.detached_size().saturating_sub(detached_before);
-    let had_replica = before.is_some_and(|before| before.moves.replica.is_some());
-    let extras = limits::Extras { detached, had_replica, has_replica: vm.moves.replica.is_some() };
+    let had_replica = before.is_some_and(limits::has_own_replica);
+    let extras = limits::Extras { detached, had_replica, has_replica: limits::has_own_replica(vm) };
     limits::allow(view, (scope, caller.limits()), vm.id, before.map(|vm| &vm.spec), &vm.spec, extras)
 }
 

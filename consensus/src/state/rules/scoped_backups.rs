@@ -92,7 +92,7 @@ fn may_restore(view: View<'_>, rights @ (scope, limits): Rights<'_>, restore: &R
     let old = restore.replaces.as_ref().map(|old| scope::find(view, scope, old.vm)).transpose()?;
     let new = backups::may_restore(view, restore, view.log_time()?)?.new;
     scope::inside(scope, &new.spec.labels)?;
-    let has_replica = new.moves.replica.is_some();
+    let has_replica = limits::has_own_replica(&new);
     has_room(view, rights, new.id, &new.spec, has_replica)?;
     let extras = limits::Extras { detached: ByteSize::ZERO, had_replica: false, has_replica };
     limits::allow(view, (scope, Some(limits)), new.id, old.as_ref().map(|old| &old.spec), &new.spec, extras)

@@ -76,7 +76,7 @@ pub(super) fn check_scope(scope: &Scope, role: Role) -> Result<(), Reject> {
 pub(super) fn check_limits(scope: &Scope, role: Role, limits: Option<&TokenLimits>) -> Result<(), Reject> {
     let Some(limits) = limits else { return Ok(()) };
     if limits.backups && (role != Role::Operator || scope.is_whole()) {
-        return bad("backups", "this is for an operator with a scope; one without a scope has the right anyway");
+        return bad("backups", "only an operator with a scope can get this right");
     }
     if limits.backups && limits.life.is_some() {
         return bad("backups", "not together with a longest life, because a restore would bring an expired VM back");

@@ -79,10 +79,15 @@ impl Finder {
         if old == new || (new == Some(None) && old.is_none() && !has_one && !self.records_off) {
             return;
         }
-        let text =
-            |setting: Option<Option<u32>>| setting.map(|every| every.map_or_else(|| "none".to_owned(), interval));
-        let (old, new) = if new == Some(None) && old.is_some() { (text(old), None) } else { (text(old), text(new)) };
-        self.field(Origins::REPLICA, old, new);
+        let text = |setting: Option<Option<u32>>, other| match setting {
+            Some(Some(every)) => Some(interval(every)),
+            // Beside an interval, it is plain that the VM has no replica.
+            None if !has_one && matches!(other, Some(Some(_))) => None,
+            Some(None) if matches!(other, Some(Some(_))) => None,
+            Some(None) => Some("off".to_owned()),
+            None => Some(DEFAULT.to_owned()),
+        };
+        self.field(Origins::REPLICA, text(old, new), text(new, old));
         let Difference { replica, loses_replica, .. } = &mut self.difference;
         *loses_replica = has_one && !matches!(change, ReplicaChange::Set(_));
         *replica = Some(change);

@@ -88,17 +88,18 @@ async fn show_plan(context: &Context, backup: &Backup, query: &RestoreQuery) -> 
     let over = plan.replaced.as_ref().map(|old| format!("; the present one becomes {old}")).unwrap_or_default();
     context.hint(&format!("{name} on {node}, from backup {} of {}{over}", backup.short_id(), clock(backup.created_at)));
     plan.notes.iter().for_each(|note| context.hint(&format!("  {note}")));
-    if plan.replaced.is_some() && can_fail_over(context, name).await == Some(true) {
+    if plan.replaced.is_some() && can_fail_over(context, name, backup).await == Some(true) {
         context.hint(&format!("  its node is silent; this probably loses less:  waifuctl failover {name}"));
     }
     Ok(plan)
 }
 
-/// None if that is not known. A restore must not depend on it.
-async fn can_fail_over(context: &Context, name: &VmName) -> Option<bool> {
+/// Whether a failover would give newer data than the backup. None if that is not known: a restore must not depend on it.
+async fn can_fail_over(context: &Context, name: &VmName, backup: &Backup) -> Option<bool> {
     let vm = context.client.vm(name).await.ok()?.value;
     let owner = context.client.node(&vm.node).await.ok()?.value;
-    Some(vm.status.silent.is_some() && (vm.status.replica.is_some() || vm.hardware.is_on_ceph(&owner)))
+    let is_newer = vm.status.replica.as_ref().is_some_and(|replica| replica.at.is_none_or(|at| at > backup.created_at));
+    Some(vm.status.silent.is_some() && (is_newer || vm.hardware.is_on_ceph(&owner)))
 }
 
 /// `shown` are the notes that the user has seen.

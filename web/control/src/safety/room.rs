@@ -2,9 +2,10 @@
 
 use super::place::{candidates_for, why_nowhere};
 use crate::{Control, alerts::listed, error::ControlError, placement::planned::Planned};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 use waifud_model::{
     labels::Labels,
+    lease::LASTS,
     placement,
     safety::{SafetyRule, Wanted},
     size::ByteSize,
@@ -50,6 +51,14 @@ pub async fn effects(control: &Control, labels: &Labels, new: Option<&SafetyRule
         }
         if was.is_automatic && !is.is_automatic {
             losses.entry("automatic failover ends").or_default().push(vm);
+        } else if is.is_automatic && !is.is_on_ceph && is.replica.is_none() && new.is_some() {
+            notes.entry("automatic failover also needs a replica".to_owned()).or_default().push(vm);
+        } else if is_too_strict(is) && !is_too_strict(was) {
+            let what = "no automatic failover can keep to the max loss; shorten the replica's interval";
+            losses.entry(what).or_default().push(vm);
+        }
+        if own.replica.is_none() && is.replica.is_some() && new.is_some_and(|new| is.replica < new.replica) {
+            notes.entry("the shorter interval of another rule wins".to_owned()).or_default().push(vm);
         }
     }
     let mut effects = Effects::default();
@@ -68,6 +77,12 @@ pub async fn effects(control: &Control, labels: &Labels, new: Option<&SafetyRule
     effects.notes.extend(notes.iter().map(|(what, vms)| about(vms, what)));
     effects.losses.extend(losses.iter().map(|(what, vms)| about(vms, what)));
     Ok(effects)
+}
+
+/// Whether every automatic failover could lose more than is allowed.
+fn is_too_strict(Wanted { replica, is_automatic, max_loss, .. }: Wanted) -> bool {
+    let exceeds = |(every, most): (u32, Duration)| most <= Duration::from_secs(every.into()) + LASTS;
+    is_automatic && replica.zip(max_loss.get()).is_some_and(exceeds)
 }
 
 fn about(vms: &[&Vm], what: &str) -> String {

@@ -142,6 +142,9 @@ impl<'a> Situation<'a> {
         let stuck = |why: &str, to_do: String| Some((why.to_owned(), Course::Stuck(to_do)));
         match &vm.moves.unmet {
             _ if !wanted.is_automatic => return None,
+            Some(why) if wanted.replica.is_none() && !wanted.is_on_ceph => {
+                return stuck(why, format!("add --replica to its rule, or: waifuctl replicate {name}"));
+            }
             Some(why) if vm.spec.failover.is_manual() => {
                 return stuck(why, format!("mend that. To do without: waifuctl set {name} --failover manual"));
             }

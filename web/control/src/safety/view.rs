@@ -18,6 +18,7 @@ use waifud_model::{
     ids::NodeId,
     name::NodeName,
     placement,
+    safety::ReplicaOrigin,
     scope::Scope,
     time::Timestamp,
     vm::{Desired, Phase, Vm},
@@ -109,6 +110,9 @@ fn verdict(
             (Some(heir), _) if line.automatic => {
                 (SafetyState::Healing, Some(format!("{why}; {heir} takes it over")), None)
             }
+            (Some(_), Some(newer)) if Some(newer.created_at) > line.loses_since => {
+                short(why, format!("bring {node} back, or use its newer backup: waifuctl backup restore {name}"))
+            }
             (Some(_), _) => short(why, format!("bring {node} back, or: waifuctl failover {name}")),
             (None, Some(_)) => short(why, format!("bring {node} back, or: waifuctl backup restore {name}")),
             (None, None) => short(why, format!("bring {node} back")),
@@ -138,7 +142,10 @@ fn verdict(
     } else {
         SafetyState::None
     };
-    if line.survives_in.is_some() && situation.nodes.len() > 1 && !situation.has_quorum_without(vm.node) {
+    if matches!(vm.spec.origins.replica, ReplicaOrigin::Ended(_)) && !vm.spec.protected {
+        let why = "no rule asks for its replica, which is deleted within a day".to_owned();
+        (state, Some(why), Some(format!("to keep it: waifuctl replicate {name}")))
+    } else if line.survives_in.is_some() && situation.nodes.len() > 1 && !situation.has_quorum_without(vm.node) {
         (state, Some(NO_QUORUM.to_owned()), Some(MORE_VOTERS.to_owned()))
     } else if !is_scheduled && !vm.is_job() {
         (state, Some("it has no backup schedule".to_owned()), Some(schedule.to_owned()))

@@ -67,7 +67,7 @@ pub(crate) async fn reachable(app: &App, backup: Backup) -> Result<(Backup, Opti
     let (Some(Err(why)), Some(other)) = (reached, others.last()) else { return Ok((backup, None)) };
     let (id, at) = (short_id(other.id), Time(other.at));
     Err(BackupsError::Failed(format!(
-        "{why}. No other target has this backup. The newest one in {} is {id}, from {at}: waifuctl backup restore {id}",
+        "{why}. No other target has this backup. The newest one in {} is from {at}; name it by its id, {id}",
         other.target
     ))
     .into())

@@ -41,6 +41,8 @@ struct Run<'a> {
     guests: Vec<Guest>,
 }
 
+/// A VM's host, and that of its replica if that is complete.
+type Places = (usize, Option<usize>);
 type Event = fn(&mut Run<'_>, usize) -> Result<()>;
 
 pub(super) fn steps(user: &mut User) -> Result<()> {
@@ -149,8 +151,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// For each VM, its host and that of its replica, if that is complete.
-    fn places(&mut self) -> Result<Vec<(usize, Option<usize>)>> {
+    fn places(&mut self) -> Result<Vec<Places>> {
         let place = |vm: Vm| {
             let replica =
                 vm.status.replica.clone().filter(|replica| replica.at.is_some() && replica.next_node.is_none());
@@ -163,7 +164,7 @@ impl Run<'_> {
         let before = self.places()?;
         self.cut_power(at);
         self.pass(HEAL_AFTER - Duration::from_secs(5))?;
-        let is_kept = |(old, new): (&(usize, Option<usize>), &(usize, Option<usize>))| old.0 == at || old == new;
+        let is_kept = |(old, new): (&Places, &Places)| old.0 == at || old == new;
         ensure!(before.iter().zip(&self.places()?).all(is_kept), "a replica is replaced too early");
         // The nodes that are left may crash while they copy.
         self.pass(Duration::from_secs(10))?;
