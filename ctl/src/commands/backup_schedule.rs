@@ -111,7 +111,9 @@ pub(super) async fn run(
         wanted = in_full(context, &wanted).await?;
         change(context, &wanted, Dropped { at: no_at, verify_at: no_verify_at }, &guards, now).await?;
     } else if off {
-        end(context, &in_full(context, &wanted).await?, now).await?;
+        let ending = [in_full(context, &wanted).await?];
+        agree_to_end(context, &ending).await?;
+        end(context, &ending[0], now).await?;
     }
     if now { expire_now(context, context.client.expire_backups_now(&wanted), "backups").await } else { Ok(()) }
 }
@@ -178,7 +180,11 @@ pub(super) async fn change(
 }
 
 /// Asks if something has no schedule into any target without this one.
-async fn agree_to_end(context: &Context, own: &BackupSchedule, others: &[BackupSchedule]) -> Result<(), Failure> {
+pub(super) async fn agree_to_end(context: &Context, wanted: &[BackupSchedule]) -> Result<(), Failure> {
+    let all = context.client.backup_schedules().await?.value;
+    let (ending, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| wanted.iter().any(|it| is_same(one, it)));
+    // They all cover the same VMs.
+    let Some(own) = ending.first() else { return Ok(()) };
     let mut vms = context.client.vms(&Default::default()).await?.value;
     vms.retain(|vm| covers(own, vm) && !others.iter().any(|other| covers(other, vm)));
     let whose = match vms.as_slice() {
@@ -191,11 +197,7 @@ async fn agree_to_end(context: &Context, own: &BackupSchedule, others: &[BackupS
 }
 
 pub(super) async fn end(context: &Context, wanted: &BackupSchedule, now: bool) -> Result<(), Failure> {
-    let all = context.client.backup_schedules().await?.value;
-    let (own, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| is_same(one, wanted));
-    if let Some(own) = own.first() {
-        agree_to_end(context, own, &others).await?;
-    }
+    let is_known = context.client.backup_schedules().await?.value.iter().any(|one| is_same(one, wanted));
     let set = set_rule(context, context.client.set_backup_schedule(wanted), now).await?;
     let target = set.target.as_ref().map(ToString::to_string).unwrap_or_default();
     let mut others = context.value(context.client.backup_schedules().await?);
@@ -205,13 +207,13 @@ pub(super) async fn end(context: &Context, wanted: &BackupSchedule, now: bool) -
         others.retain(|other| other.labels.as_ref().is_some_and(|labels| has.contains_all(labels)));
     }
     let fate = if others.is_empty() { "its backups stay" } else { "" };
-    if own.is_empty() {
+    if is_known {
+        context.progress.done(&format!("{}: the schedule for {target} has ended", set.name()), fate);
+    } else {
         context.hint(&format!(
             "{}: there is no such schedule for {target}; waifuctl backup schedule lists all",
             set.name()
         ));
-    } else {
-        context.progress.done(&format!("{}: the schedule for {target} has ended", set.name()), fate);
     }
     for other in others.iter().filter(|_| set.vm.is_some()) {
         context.hint(&format!("the schedule for {} still applies", other.name()));

@@ -278,6 +278,10 @@ async fn unset(context: &Context, args: UnsetArgs) -> Result<(), Failure> {
         let (covered, ends) = (self::covered(&old), if dry_run { "would end" } else { "ends" });
         target.iter().for_each(|target| context.hint(&format!("{covered}: the backup schedule for {target} {ends}")));
     }
+    // All questions come before the first change.
+    if !dry_run {
+        schedule::agree_to_end(context, &schedules).await?;
+    }
     if rule_terms(&new) != rule_terms(&old) {
         change(context, &new, dry_run).await?;
     } else if schedules.is_empty() {

@@ -84,6 +84,11 @@ async fn loss_is_that_of_the_replica_and_the_advice_works() -> Result<()> {
     refused(&cluster, "safety set --all --boot-test sun --target nas", "--keep 7d")?;
     ctl(&cluster, line.split("To do: waifuctl ").nth(1).context("there is no advice")?.trim())?;
     assert!(!ctl(&cluster, "safety")?.contains("To do"));
+
+    // A refused question leaves everything as it is.
+    ctl(&cluster, "safety set --all --replica 1h")?;
+    refused(&cluster, "safety unset --all", "the last schedule")?;
+    assert!(ctl(&cluster, "safety rules")?.contains("1h"));
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use waifud_model::{
 };
 
 pub(super) const NO_QUORUM: &str = "without its node, the cluster would have no quorum to start it elsewhere";
-pub(super) const MORE_VOTERS: &str = "bring the silent nodes back, or add one that votes: waifud join --witness";
+pub(super) const MORE_VOTERS: &str = "bring back any silent node, or add one that votes: waifud join --witness";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortfall {

@@ -107,6 +107,10 @@ fn verdict(
     if !situation.is_alive(vm.node) {
         let why = format!("its node {node} does not answer");
         return match (&line.starts_on, &line.backup.newest) {
+            _ if line.survives_in.is_some() && !situation.has_quorum_without(vm.node) => short(
+                format!("{why}, and the cluster has no quorum"),
+                "bring the silent nodes back; if they are lost for good, see: waifud recover --help".to_owned(),
+            ),
             (Some(heir), _) if line.automatic => {
                 (SafetyState::Healing, Some(format!("{why}; {heir} takes it over")), None)
             }
