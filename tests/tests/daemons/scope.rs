@@ -162,7 +162,7 @@ async fn start_order_devices_and_replicas_stay_within_a_scope() -> Result<()> {
     // A replica counts only if the team has asked for it.
     ctl(cluster, "safety set -l team=web --replica 1m")?;
     shows(cluster, "show app", "by a rule: replica").await?;
-    let grown = team("set db --memory 66M")?;
+    let grown = team("resize db --memory 66M")?;
     assert_eq!(grown.code, 0, "{grown:?}");
     assert!(team("replicate app --every 1h")?.err.contains("quota"));
     Ok(())
