@@ -1,4 +1,4 @@
-//! Four hosts and a witness under one safety rule. Two hosts die in turn, and nobody gives a command.
+//! Four hosts and a witness under one safety rule. Two hosts die in turn, and the cluster heals without a command.
 
 use super::{
     guest::Guest,

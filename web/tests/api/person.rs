@@ -115,7 +115,7 @@ async fn every_route_of_a_backup_checks_both_sets_of_labels() {
     for (path, status) in &refused {
         assert_eq!(holder.get(&format!("{path}/directory")).await.status, *status, "{path}");
     }
-    // Only these get as far as the target. The last one's labels are there.
+    // Only these requests reach the target. The labels of the last backup are in its manifest there.
     for path in [
         backup(node, 5, ours, web.clone()).await,
         backup(node, 6, gone, web).await,

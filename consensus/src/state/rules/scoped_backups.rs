@@ -41,8 +41,7 @@ pub(super) fn may_issue(view: View<'_>, rights @ (scope, _): Rights<'_>, command
             if covered(view, scope, *id)?.of.is_some_and(|of| of.by_scope) {
                 return Ok(());
             }
-            let why =
-                "a token with a scope deletes only the backups that such a token has made, and nobody else has kept";
+            let why = "a token with a scope deletes only the backups that such a token has made, and not those that others have marked as kept";
             Err(Reject::BeyondToken(why.to_owned()).into())
         }
         Command::Backup(BackupCommand::Restore(restore)) => may_restore(view, rights, restore),

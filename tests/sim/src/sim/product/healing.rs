@@ -1,4 +1,4 @@
-//! VMs under one safety rule, on hosts that die, flap, return and fill. Nobody gives a command after the rule.
+//! VMs under one safety rule, on hosts that die, flap, return and fill. The rule is the last command.
 //!
 //! No VM has two guests on the network. A failover loses no more than the limit, and what it has lost stays stored. A replica is
 //! replaced while its host is off, unless the third one is full. When the faults end, all VMs are safe, and the cluster comes to rest.
