@@ -15,6 +15,11 @@ use std::{fmt, str::FromStr, time::Duration};
 
 /// How long a renewal lasts, from before the owner asked for it.
 pub const LASTS: Duration = Duration::from_secs(20);
+
+/// Whether every automatic failover could lose more than `most`, if a round is `every` so many seconds.
+pub fn is_too_strict(most: Duration, every: u32) -> bool {
+    most <= Duration::from_secs(every.into()) + LASTS
+}
 /// How long after a renewal the replica's node starts no guest. The margin is for clocks that run at different rates.
 pub const PROMISED: Duration = Duration::from_secs(30);
 

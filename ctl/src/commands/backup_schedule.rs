@@ -139,7 +139,7 @@ pub(super) async fn in_full(context: &Context, wanted: &BackupSchedule) -> Resul
     Ok(wanted)
 }
 
-fn is_same(one: &BackupSchedule, other: &BackupSchedule) -> bool {
+pub(super) fn is_same(one: &BackupSchedule, other: &BackupSchedule) -> bool {
     (&one.vm, &one.labels, &one.target) == (&other.vm, &other.labels, &other.target)
 }
 

@@ -235,7 +235,7 @@ async fn checked_schedule(context: &Context, wanted: BackupSchedule) -> Result<B
             false => format!("name the backup target with --target: {}", targets.join(", ")),
         }));
     };
-    let is_same = |old: &BackupSchedule| (&old.labels, &old.target) == (&wanted.labels, &wanted.target);
+    let is_same = |old: &BackupSchedule| schedule::is_same(old, &wanted);
     if (wanted.at.is_none() || wanted.keep.is_none())
         && !context.client.backup_schedules().await?.value.iter().any(is_same)
     {

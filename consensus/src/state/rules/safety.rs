@@ -4,7 +4,7 @@ use super::{super::view::View, RuleError, bad, migrations, nodes, replicas, spec
 use waifud_model::{
     failover::{FailoverPolicy, NODES_MIN},
     ids::{Generation, VmId},
-    lease::LASTS,
+    lease::{LASTS, is_too_strict},
     reject::Reject,
     replica::{EVERY, Replica},
     safety::{Follow, KEPT_FOR, Origin, Place, RULES_MAX, ReplicaOrigin, SafetyRule, Wanted},
@@ -21,7 +21,7 @@ pub(in crate::state) fn may_set(view: View<'_>, rule: &SafetyRule) -> Result<(),
         bad("replica", "give a time from 10s to 1d")?;
     }
     if let Some((every, most)) = rule.replica.zip(rule.max_loss.get())
-        && most.as_secs() <= u64::from(every) + LASTS.as_secs()
+        && is_too_strict(most, every)
     {
         let (every, lease) = (with_unit(every), LASTS.as_secs());
         bad(

@@ -2,11 +2,10 @@
 
 use super::place::{candidates_for, why_nowhere};
 use crate::{Control, alerts::listed, error::ControlError, placement::planned::Planned};
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 use waifud_model::{
     labels::Labels,
-    lease::LASTS,
-    placement,
+    lease, placement,
     safety::{SafetyRule, Wanted},
     size::ByteSize,
     vm::{Desired, Phase, Vm},
@@ -81,8 +80,7 @@ pub async fn effects(control: &Control, labels: &Labels, new: Option<&SafetyRule
 
 /// Whether every automatic failover could lose more than is allowed.
 fn is_too_strict(Wanted { replica, is_automatic, max_loss, .. }: Wanted) -> bool {
-    let exceeds = |(every, most): (u32, Duration)| most <= Duration::from_secs(every.into()) + LASTS;
-    is_automatic && replica.zip(max_loss.get()).is_some_and(exceeds)
+    is_automatic && replica.zip(max_loss.get()).is_some_and(|(every, most)| lease::is_too_strict(most, every))
 }
 
 fn about(vms: &[&Vm], what: &str) -> String {

@@ -7,7 +7,7 @@ use waifud_api::doctor::{Check, Finding};
 use waifud_model::{
     cluster_settings::ClusterSettings,
     ids::NodeId,
-    lease::LASTS,
+    lease::is_too_strict,
     level,
     node::Node,
     safety::Wanted,
@@ -159,7 +159,7 @@ impl<'a> Situation<'a> {
             _ => {}
         }
         let replica = vm.moves.replica.as_ref()?;
-        if vm.max_loss(replica) <= replica.interval() + LASTS {
+        if is_too_strict(vm.max_loss(replica), replica.every) {
             let why =
                 format!("with a round every {}, a failover could lose more than its limit", with_unit(replica.every));
             return stuck(&why, format!("waifuctl replicate {name} --every 10s"));
