@@ -31,6 +31,8 @@ use waifud_model::ids::VmId;
 const PIECE: usize = 48 << 10;
 /// How long a busy guest may leave requests unanswered while a command or a transfer is under way.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the start of a command or a transfer waits for a guest that is paused or frozen. Snapshots, backups and merges do that.
+const HELD_FOR: Duration = Duration::from_secs(10);
 /// The pause before such a request is repeated.
 const AGAIN: Duration = Duration::from_millis(250);
 
@@ -121,17 +123,39 @@ impl<'a> Agent<'a> {
 
     async fn ask<T: DeserializeOwned>(self, command: &str, arguments: Value) -> Result<T, AgentError> {
         let request = json!({ "execute": command, "arguments": arguments }).to_string();
-        let until = Instant::now() + self.patience;
+        let began = Instant::now();
+        let is_users = command.starts_with("guest-exec") || command.starts_with("guest-file");
+        let mut may_have_thawed = true;
         let answer = loop {
-            match self.hypervisor.ask_agent(self.vm, request.clone(), self.is_slow).await {
-                // The request was not sent, so it can be repeated.
-                Err(AgentError::Silent) if Instant::now() < until => sleep(AGAIN).await,
+            let answer = self.hypervisor.ask_agent(self.vm, request.clone(), self.is_slow).await;
+            let waits = is_users && began.elapsed() < self.patience.max(HELD_FOR);
+            // These requests had no effect, so they can be repeated.
+            match answer {
+                Err(AgentError::Silent) if began.elapsed() < self.patience => {}
+                Err(AgentError::Off) if waits && self.is_on().await? => {}
+                // QEMU 10 refuses a command of a frozen guest in the same words as one that is not allowed.
+                Err(AgentError::Blocked(_)) if waits && self.is_frozen().await => may_have_thawed = true,
+                Err(AgentError::Blocked(_)) if waits && may_have_thawed => {
+                    may_have_thawed = false;
+                    continue;
+                }
                 other => break other?,
             }
+            sleep(AGAIN).await;
         };
         let answer = serde_json::from_str::<Answer<T>>(&answer);
         answer.map(|answer| answer.value).map_err(|error| {
             AgentError::Refused(format!("the guest agent's answer to {command} could not be parsed: {error}"))
         })
+    }
+
+    async fn is_on(self) -> Result<bool, AgentError> {
+        Ok(self.hypervisor.find(self.vm).await?.is_some_and(|domain| domain.state.is_active()))
+    }
+
+    async fn is_frozen(self) -> bool {
+        let request = json!({ "execute": "guest-fsfreeze-status" }).to_string();
+        let answer = self.hypervisor.ask_agent(self.vm, request, false).await;
+        answer.is_ok_and(|text| serde_json::from_str::<Answer<String>>(&text).is_ok_and(|it| it.value == "frozen"))
     }
 }
