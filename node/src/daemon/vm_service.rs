@@ -141,7 +141,8 @@ impl VmService {
         host: Arc<dyn HostSwitch>,
     ) -> Self {
         let storage = NodeStorage::default();
-        let unused_disks = UnusedDisks { me, storage: storage.clone(), consensus: consensus.clone() };
+        let restoring = Layout::new(&config.node.data_dir).restoring();
+        let unused_disks = UnusedDisks { me, storage: storage.clone(), consensus: consensus.clone(), restoring };
         Self {
             me,
             name,
@@ -317,7 +318,7 @@ impl VmService {
             Arc::new(self.backups.clone()),
             Arc::new(NotesProbe(notes.clone())),
             Arc::new(FenceProbe { jobs: jobs.clone(), missing: Arc::default() }),
-            Arc::new(DomainsProbe(self.storage.clone())),
+            Arc::new(DomainsProbe { storage: self.storage.clone(), restoring: layout.restoring() }),
         ];
         Ok(Started { reconciler, notes, jobs, probes })
     }

@@ -2,6 +2,7 @@
 
 use super::storage::{NodeStorage, failed};
 use async_trait::async_trait;
+use std::path::PathBuf;
 use waifud_api::{
     doctor::{Check, Finding},
     domain::Domain,
@@ -10,6 +11,7 @@ use waifud_common::causes::chain;
 use waifud_control::ports::{Domains, OwnDomain, Probe, ReleasePlan, StorageError};
 use waifud_hypervisor::import::{Findings, Reading};
 use waifud_model::{node::Node, vm::Vm};
+use waifud_vms::backups::unfinished;
 
 /// The doctor names at most this many domains.
 const SHOWN: usize = 10;
@@ -46,7 +48,11 @@ impl Domains for NodeStorage {
 
 /// Mentions the domains that could be imported.
 #[derive(Debug)]
-pub(crate) struct DomainsProbe(pub(crate) NodeStorage);
+pub(crate) struct DomainsProbe {
+    pub(crate) storage: NodeStorage,
+    /// The directory with the notes of boot tests, whose domains have no mark.
+    pub(crate) restoring: PathBuf,
+}
 
 #[async_trait]
 impl Probe for DomainsProbe {
@@ -55,7 +61,7 @@ impl Probe for DomainsProbe {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let listed = async { self.0.jobs().await?.hypervisor.foreign_domains().await.map_err(failed) };
+        let listed = async { self.storage.jobs().await?.hypervisor.foreign_domains().await.map_err(failed) };
         let domains = match listed.await {
             Ok(domains) => domains,
             Err(error) => {
@@ -64,7 +70,9 @@ impl Probe for DomainsProbe {
                 return Vec::new();
             }
         };
-        let names: Vec<_> = domains.iter().filter(|domain| !domain.marked).map(|domain| domain.name.as_str()).collect();
+        let tests = Vec::from_iter(unfinished(&self.restoring).iter().map(ToString::to_string));
+        let others = domains.iter().filter(|domain| !domain.marked && !tests.contains(&domain.uuid.to_string()));
+        let names: Vec<_> = others.map(|domain| domain.name.as_str()).collect();
         if names.is_empty() {
             return Vec::new();
         }

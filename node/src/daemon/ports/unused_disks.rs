@@ -3,7 +3,7 @@
 
 use super::storage::NodeStorage;
 use async_trait::async_trait;
-use std::{collections::BTreeSet, error::Error};
+use std::{collections::BTreeSet, error::Error, path::PathBuf};
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{
     Handle,
@@ -18,7 +18,7 @@ use waifud_model::{
     storage::{Ahead, Lead},
 };
 use waifud_storage::volumes::DiskFile;
-use waifud_vms::ahead::Notes;
+use waifud_vms::{ahead::Notes, backups::unfinished};
 
 /// Maximum number of disks to list; the rest is only counted.
 const SHOWN: usize = 10;
@@ -29,6 +29,8 @@ pub(crate) struct UnusedDisks {
     pub(crate) me: NodeId,
     pub(crate) storage: NodeStorage,
     pub(crate) consensus: Handle,
+    /// The directory with the notes of restores and boot tests.
+    pub(crate) restoring: PathBuf,
 }
 
 /// The cluster's record of a VM that has disks here.
@@ -129,8 +131,10 @@ impl UnusedDisks {
             disks.into_iter().map(|disk| Owner::of_disk(view, &notes, me, &disk).map(|owner| (disk, owner))).collect()
         });
         let mut owned: Vec<(DiskFile, Owner)> = owned.await?;
-        // What a move still has to complete or remove is not for users to attach or delete.
-        owned.retain(|(disk, owner)| matches!(owner, Owner::Here(_)) || jobs.moves.of(disk.vm).is_none());
+        // What a move, a restore or a boot test still has to complete or remove is not for users to attach or delete.
+        let restoring = unfinished(&self.restoring);
+        let is_under_way = |vm| jobs.moves.of(vm).is_some() || restoring.contains(&vm);
+        owned.retain(|(disk, owner)| matches!(owner, Owner::Here(_)) || !is_under_way(disk.vm));
         // Nor is an image on Ceph that the VM's node has not renamed yet, after a failover or a move that was undone. It is the
         // VM's only disk.
         owned.retain(|(disk, owner)| {
@@ -140,6 +144,9 @@ impl UnusedDisks {
         Ok(owned)
     }
 }
+
+const USE_OR_DELETE: &str = "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Save one: waifuctl disk export FILE \
+                             --to saved.qcow2. Delete the others: waifuctl disk delete FILE";
 
 fn judge(disks: &[(DiskFile, Owner)]) -> Finding {
     let unused = unused(disks);
@@ -158,10 +165,11 @@ fn judge(disks: &[(DiskFile, Owner)]) -> Finding {
         },
         "no user asked for their deletion, so waifud keeps them: they may hold the only copy of a VM's data",
         if disks.iter().any(|(_, owner)| matches!(owner, Owner::Adoptable(_))) {
-            ADOPT
+            ADOPT.to_owned()
+        } else if disks.iter().any(|(_, owner)| matches!(owner, Owner::Replaced(_))) {
+            format!("turn lost writes into a snapshot: waifuctl replicate VM --to THIS-NODE. Or {USE_OR_DELETE}")
         } else {
-            "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Save one: waifuctl disk export FILE --to saved.qcow2. \
-             Delete the others: waifuctl disk delete FILE"
+            USE_OR_DELETE.to_owned()
         },
     )
 }

@@ -48,6 +48,7 @@ mod targets;
 mod trial;
 mod upkeep;
 
+pub use restore::unfinished;
 pub use state_file::{StateFile, StateFileError, fetch_state};
 pub use targets::open_or_create;
 

@@ -29,8 +29,8 @@ use waifud_tasks::{Kind, Object, Task};
 /// How often a restore checks that its pool still has the reserve that running guests need.
 const ROOM_AGAIN: Duration = Duration::from_millis(250);
 
-/// The VMs that have a note.
-pub(super) fn unfinished(dir: &Path) -> Vec<VmId> {
+/// The VMs that have a note in this directory: those of restores and boot tests that have not ended.
+pub fn unfinished(dir: &Path) -> Vec<VmId> {
     let entries = files::if_exists(fs::read_dir(dir)).unwrap_or_else(|error| {
         tracing::warn!(%error, dir = %dir.display(), "could not look for interrupted restores");
         None
