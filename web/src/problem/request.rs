@@ -18,7 +18,7 @@ pub(super) fn describe(failure: &Failure) -> Problem {
         .with_remedy("with single sign-on: waifuctl login --sso. Otherwise waifuctl token create makes one on a node; give it to waifuctl login or --token-file, or send Authorization: Bearer TOKEN"),
         Failure::NotAllowed { needed, role } => {
             Problem::new(ProblemCode::NotAllowed, format!("this needs the role {needed}, and the caller is {role}"))
-                .with_remedy(format!("ask an admin, or use a token of role {needed}: waifuctl token create --role {needed}"))
+                .with_remedy(format!("ask an admin to do it, or for a token with the role {needed}"))
         }
         Failure::NoSuchPath(path) => {
             Problem::new(ProblemCode::NoSuchEndpoint, format!("there is nothing at {}", cut(path)))

@@ -267,11 +267,11 @@ async fn cluster_cloud_init_defaults_can_be_read_and_replaced() {
         422 invalid: vendor_data: line 1: cloud-init would ignore it, because it does not begin with a line that says what it is; make the first line #cloud-config for YAML, or #!/bin/sh for a script
         → correct the document and send it again; nothing was changed
         403 not_allowed: this needs the role admin, and the caller is operator
-        → ask an admin, or use a token of role admin: waifuctl token create --role admin
+        → ask an admin to do it, or for a token with the role admin
         403 not_allowed: this needs the role operator, and the caller is viewer
-        → ask an admin, or use a token of role operator: waifuctl token create --role operator
+        → ask an admin to do it, or for a token with the role operator
         403 not_allowed: this needs the role operator, and the caller is viewer
-        → ask an admin, or use a token of role operator: waifuctl token create --role operator
+        → ask an admin to do it, or for a token with the role operator
     "#]].assert_eq(&problems);
 }
 

@@ -67,7 +67,7 @@ async fn token_with_a_scope_has_a_quota_and_its_own_bridges() {
     refusals += &refused(&bearer, Method::POST, vms, &web_vm("web-4", value!({}))).await;
     expect![[r#"
         403 not_allowed: bridges: the token cannot connect VMs to br0; its bridges: lan
-        → use a token with this bridge: waifuctl token create --bridge br0
+        → ask an admin for a token that also has --bridge br0
         403 not_allowed: your quota for VMs with team=web is 3 CPUs (1 in use), and this needs 3 more
         → delete or shrink VMs, or ask an admin for a larger quota
         403 not_allowed: your quota for VMs with team=web is 256 MiB of memory (64 MiB in use), and this needs 448 MiB more
@@ -122,7 +122,7 @@ async fn tokens_stored_without_limits_keep_their_rights() {
     assert_eq!(early.post("/api/v1/vms", &connected("web-1")).await.status, StatusCode::CREATED);
     expect![[r#"
         403 not_allowed: bridges: the token cannot connect VMs to br0; its bridges: none
-        → use a token with this bridge: waifuctl token create --bridge br0
+        → ask an admin for a token that also has --bridge br0
     "#]]
     .assert_eq(&late.post("/api/v1/vms", &connected("web-2")).await.summary());
     expect![[r#"

@@ -19,7 +19,7 @@ pub(super) fn describe(reject: &Reject, names: &Names) -> Problem {
         Reject::UnknownActor => Problem::new(ProblemCode::Unauthenticated, "the token is unknown, expired or revoked")
             .with_remedy("waifuctl token create makes a new one"),
         Reject::NotAllowed { needed } => Problem::new(ProblemCode::NotAllowed, format!("this needs the role {needed}"))
-            .with_remedy(format!("use a token of role {needed}: waifuctl token create --role {needed}")),
+            .with_remedy(format!("ask an admin to do it, or for a token with the role {needed}")),
         Reject::VmsOnly => {
             let detail = "the token is for some VMs only, and this request needs a token for all of them";
             Problem::new(ProblemCode::NotAllowed, detail).with_remedy("use a token without a scope")
@@ -36,7 +36,7 @@ pub(super) fn describe(reject: &Reject, names: &Names) -> Problem {
             let why = format!("the token cannot connect VMs to {bridge}; its bridges: {allowed}");
             Problem::new(ProblemCode::NotAllowed, format!("bridges: {why}"))
                 .with_field("bridges", why)
-                .with_remedy(format!("use a token with this bridge: waifuctl token create --bridge {bridge}"))
+                .with_remedy(format!("ask an admin for a token that also has --bridge {bridge}"))
         }
         Reject::OverQuota { scope, excess } => {
             let counted = if excess.quantity == Quantity::Memory {
