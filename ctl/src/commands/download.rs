@@ -74,6 +74,7 @@ pub(super) async fn save(
         // A symbolic link stays one. tempfile's own error has the temporary name.
         let target = local.canonicalize().unwrap_or(local);
         let copied = unless_stopped(async {
+            std::path::absolute(&target).and_then(|whole| whole.with_file_name(".").metadata()).map_err(fault)?;
             let mut new = Replacement::begin(&target).map_err(|error| fault(error.kind().into()))?;
             copy(contents, |bytes| new.write_all(bytes).map_err(fault)).await?;
             new.finish().map_err(fault)

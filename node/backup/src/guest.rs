@@ -50,6 +50,8 @@ pub struct Place {
     pub partition: Option<u32>,
     /// A logical volume as `GROUP/NAME`, a subvolume of btrfs as `PARTITION/PATH`, or a RAID such as `md127`.
     pub volume: Option<String>,
+    /// The system's own volume may continue on a data disk, so the appliance does not prefer it there.
+    pub is_on_data_disk: bool,
 }
 
 /// The file systems on one disk of a backup.

@@ -91,6 +91,7 @@ async fn every_file_system_gives_back_the_same_directory() -> Result<()> {
     refuses("backup get db:/docs/far", "does not exist in the volume system/root")?;
     refuses("backup get db:/../../etc/passwd", "does not exist")?;
     refuses("backup files db:/ --volume store/files", "4/home (btrfs), 5 (ntfs), system/root (xfs)")?;
+    refuses("backup get db:/docs --disk data", "choose a volume")?;
     same("second-disk", "db:/docs --disk data --partition 2")?;
     refuses("backup files db:/ --disk data --volume 3", "no such volume")?;
 
@@ -151,14 +152,20 @@ async fn files_go_back_into_the_guest_and_replace_nothing() -> Result<()> {
     run(&cluster, "create -t debian -n web -m 512M -N n2 --wait cloud-init --timeout 20m")?;
     let inside = |script: &str| ctl(&cluster, 1, &["exec", "web", "--", "bash", "-ec", &format!("{SHOW}; {script}")]);
     inside(
-        "mkdir -p /srv/docs/in; cd /srv/docs; echo old > 'in/a b'; ln -s 'in/a b' link; chown -R 1234:5678 in; chmod 4750 in/*
+        "mkdir -p /srv/docs/in; cd /srv/docs; echo old > 'in/a b'; ln -s 'in/a b' link; chown -R 1234:5678 in; chmod 4750 in/*; chmod 710 in
          cp -a /srv/docs /wanted",
     )?;
-    run(&cluster, "backup create web")?;
-    // The merge after a backup pauses the guest for a moment.
+    // A backup freezes the guest, and its merge pauses it. Neither ends a command.
     let id = cluster.client(1).vm(&"web".parse()?).await?.value.id;
-    wait("the merge", async || cluster.host(2).root_files(id).ok().filter(|files| files.len() == 1)).await?;
-    wait("the guest", async || inside("rm -rf /srv").ok()).await?;
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| inside("while [ -e /srv ]; do echo .; sleep 0.1; done"));
+        run(&cluster, "backup create web")?;
+        while cluster.host(2).root_files(id)?.len() > 1 && !command.is_finished() {
+            inside("true")?;
+        }
+        inside("rm -rf /srv")?;
+        command.join().ok().context("the command has panicked")?
+    })?;
     let put = |arguments: &str| {
         run(&cluster, &format!("backup get {arguments} --into web")).map(|path| path.trim().to_owned())
     };
@@ -168,6 +175,8 @@ async fn files_go_back_into_the_guest_and_replace_nothing() -> Result<()> {
         ))
     };
 
+    ctl(&cluster, 1, &["backup", "get", "web:/srv/docs/in/a b", "--into", "web"])?;
+    assert_eq!(inside("stat -c '%a %u:%g' /srv/docs /srv/docs/in; rm -r /srv")?.trim(), "755 0:0\n710 1234:5678");
     assert_eq!(put("web:/srv/docs")?, "/srv/docs");
     same("/srv/docs")?;
     inside("echo new > '/srv/docs/in/a b'")?;

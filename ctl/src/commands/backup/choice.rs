@@ -40,16 +40,21 @@ impl FromStr for Choice {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileChoice {
     pub(super) backup: Choice,
-    pub(super) path: String,
+    /// None without a colon.
+    pub(super) path: Option<String>,
 }
 
 impl FromStr for FileChoice {
-    type Err = NameError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, NameError> {
+    fn from_str(text: &str) -> Result<Self, String> {
         // A time has colons too, but no slash.
         let (backup, path) = text.split_once(":/").unwrap_or((text.trim_end_matches(':'), ""));
-        Ok(Self { backup: backup.parse()?, path: format!("/{path}") })
+        if backup.contains(['/', '\\']) || backup.split('@').next().is_some_and(|name| name.contains(':')) {
+            return Err("the path must begin with /, also for Windows: db-1:/srv/docs, or pc-1:/Users/me".to_owned());
+        }
+        let path = (backup != text).then(|| format!("/{path}"));
+        Ok(Self { backup: backup.parse().map_err(|error: NameError| error.to_string())?, path })
     }
 }
 
@@ -306,7 +311,10 @@ mod tests {
     #[test]
     fn path_follows_a_time_with_colons() {
         let FileChoice { backup, path } = "db@2026-03-01 12:00:/etc/a:b".parse().unwrap();
-        assert_eq!((backup.when.as_deref(), path.as_str()), (Some("2026-03-01 12:00"), "/etc/a:b"));
-        assert_eq!("db".parse::<FileChoice>().unwrap().path, "/");
+        assert_eq!((backup.when.as_deref(), path.as_deref()), (Some("2026-03-01 12:00"), Some("/etc/a:b")));
+        assert_eq!(["db", "db:"].map(|text| text.parse::<FileChoice>().unwrap().path), [None, Some("/".to_owned())]);
+        for text in ["db:docs", "db@2d:docs/a", r"db:C:\docs", "db:C:/docs"] {
+            assert!(text.parse::<FileChoice>().unwrap_err().contains("must begin with /"), "{text}");
+        }
     }
 }

@@ -40,7 +40,7 @@ impl Place {
         let backup = file.backup.find(context).await?;
         let Self { disk, partition, volume } = self;
         let disk = disk.filter(|disk| disk.as_str() != "root" || backup.disks.contains_key("disk-root.raw"));
-        Ok((backup, BackupFileQuery { path: Some(file.path), disk, partition, volume, ..Default::default() }))
+        Ok((backup, BackupFileQuery { path: file.path, disk, partition, volume, ..Default::default() }))
     }
 }
 
@@ -50,7 +50,8 @@ pub(super) async fn list(context: &Context, file: FileChoice, place: Place) -> R
 }
 
 pub(super) async fn get(context: &Context, Get { path: file, place, local, into }: Get) -> Result<(), Failure> {
-    let path = file.path.clone();
+    let example = "name the file or directory after a colon, such as db-1:/etc/fstab";
+    let path = file.path.clone().ok_or_else(|| Failure::Usage(example.to_owned()))?;
     let (backup, query) = place.find(context, file).await?;
     if let Some(vm) = into {
         let BackupFileQuery { disk, partition, volume, .. } = query;

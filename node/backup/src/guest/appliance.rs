@@ -88,7 +88,8 @@ impl Appliance {
             Vec::from_iter(fitting.iter().copied().filter(|index| volumes[*index].depth == depth))
         };
         // Systems are installed in a file system, or in a subvolume at its top. Deeper ones are snapshots and containers.
-        for depth in [0, 1] {
+        let depths = if place.is_on_data_disk { 0..0 } else { 0..2 };
+        for depth in depths {
             let mut roots = Vec::new();
             for index in at_depth(&self.volumes, depth) {
                 if self.is_root(index)? {

@@ -35,6 +35,8 @@ pub struct Entry {
     pub size: u64,
     /// The permissions, with the bits for set-user-id, set-group-id and sticky.
     pub mode: u32,
+    pub owner: u32,
+    pub group: u32,
     /// In seconds since 1970.
     pub modified: u64,
 }
@@ -108,7 +110,8 @@ impl Tree {
     /// Writes the content of a regular file to `out`, and returns its size.
     pub fn get(&mut self, path: &str, out: &mut dyn Write) -> Result<u64> {
         let size = self.size(path)?;
-        io::copy(&mut self.files.open(&absolute(path)?, size)?, out).map_err(|error| unwritten(path, error))
+        let whole = self.absolute(path)?;
+        io::copy(&mut self.files.open(&whole, size)?, out).map_err(|error| unwritten(path, error))
     }
 
     /// Writes a tar archive with one top entry, named as by [`Self::entry`]. Each directory comes before what it contains.
@@ -117,7 +120,7 @@ impl Tree {
         let (top, stat) = self.find(path)?;
         let failed = |error| unwritten(path, error);
         let mut archive = Builder::new(out);
-        let mut waiting = vec![(name_of(&top).to_vec(), top, stat)];
+        let mut waiting = vec![(entry(name_of(&top), stat).name.into_bytes(), top, stat)];
         while let Some((name, path, stat)) = waiting.pop() {
             let mut header = Header::new_gnu();
             header.set_mode(stat.mode);
@@ -157,12 +160,34 @@ impl Tree {
 
     /// Follows a link, unless it leads nowhere.
     fn find(&mut self, path: &str) -> Result<(Vec<u8>, Stat)> {
-        let whole = absolute(path)?;
+        let whole = self.absolute(path)?;
         let found = match self.files.stat(&whole, true)? {
             None => self.files.stat(&whole, false)?,
             found => found,
         };
         Ok((whole, found.ok_or_else(|| self.missing(path))?))
+    }
+
+    /// A name that is not UTF-8 is found as it is listed.
+    fn absolute(&mut self, path: &str) -> Result<Vec<u8>> {
+        if path.contains('\0') || path.len() >= PATH_MAX {
+            return Err(BackupError::NoFile("the path is too long, or has a null byte".to_owned()));
+        }
+        let mut whole = b"/".to_vec();
+        for part in path.split('/').filter(|part| !part.is_empty()) {
+            let mut names = Vec::new();
+            if part.contains(char::REPLACEMENT_CHARACTER)
+                && self.files.stat(&whole, true)?.is_some_and(|stat| stat.kind == Kind::Directory)
+            {
+                names = self.entries(&whole)?;
+                names.retain(|(name, _)| String::from_utf8_lossy(name) == part);
+            }
+            if names.len() > 1 {
+                return Err(BackupError::NoFile(format!("several names look like {part}; get their directory")));
+            }
+            whole = joined(&whole, names.first().map_or(part.as_bytes(), |(name, _)| name));
+        }
+        Ok(whole)
     }
 
     fn entries(&mut self, path: &[u8]) -> Result<Vec<(Vec<u8>, Stat)>> {
@@ -194,19 +219,12 @@ pub(super) fn unreadable(path: &[u8], why: impl fmt::Display) -> BackupError {
     BackupError::Unsupported(format!("could not read {:?}: {why}; {WHOLE_DISK}", String::from_utf8_lossy(path)))
 }
 
-fn absolute(path: &str) -> Result<Vec<u8>> {
-    if path.contains('\0') || path.len() >= PATH_MAX {
-        return Err(BackupError::NoFile("the path is too long, or has a null byte".to_owned()));
-    }
-    Ok(format!("/{}", path.trim_matches('/')).into_bytes())
-}
-
 fn name_of(path: &[u8]) -> &[u8] {
     Path::new(OsStr::from_bytes(path)).file_name().map_or(b"files", OsStr::as_bytes)
 }
 
-fn entry(name: &[u8], Stat { kind, size, mode, modified, .. }: Stat) -> Entry {
-    Entry { name: String::from_utf8_lossy(name).into_owned(), kind, size, mode, modified }
+fn entry(name: &[u8], Stat { kind, size, mode, owner, group, modified }: Stat) -> Entry {
+    Entry { name: String::from_utf8_lossy(name).into_owned(), kind, size, mode, owner, group, modified }
 }
 
 fn unwritten(path: &str, error: io::Error) -> BackupError {

@@ -50,7 +50,7 @@ impl Image {
 
 /// As on a node without libguestfs.
 fn open(files: &GuestFiles, partition: Option<u32>) -> Result<Tree> {
-    files.open(&Place { partition, volume: None }, &Readers::new("/absent", "/absent"), true)
+    files.open(&Place { partition, ..Place::default() }, &Readers::new("/absent", "/absent"), true)
 }
 
 fn list(files: &GuestFiles, partition: Option<u32>, path: &str) -> Result<Vec<Entry>> {
@@ -113,9 +113,8 @@ fn tar_unpacks_a_directory_with_modes_times_and_links() {
     );
     let (_dir, files) = image.back_up();
     let mut tree = open(&files, None).unwrap();
-    let file =
-        Entry { name: "link".to_owned(), kind: crate::Kind::File, size: 2, mode: 0o4751, modified: 1_700_000_000 };
-    assert_eq!(tree.entry("/docs/link").unwrap(), file);
+    let Entry { name, kind, size, mode, modified, .. } = tree.entry("/docs/link").unwrap();
+    assert_eq!((name.as_str(), kind, size, mode, modified), ("link", crate::Kind::File, 2, 0o4751, 1_700_000_000));
     tree.pack("/docs/", &mut fs::File::create(image.dir.path().join("archive")).unwrap()).unwrap();
     image.shell(
         r"mkdir new; tar -xpf archive -C new; diff -r -x pipe tree new
@@ -187,4 +186,18 @@ fn open_disk_survives_a_prune_that_moves_its_chunks() {
     assert!(get(&files, None, "/large").unwrap() == large);
     drop(dir);
     assert_fails!(get(&unlucky, None, "/large"), Missing(_));
+}
+
+#[test]
+fn name_that_is_not_utf8_is_found_as_listed() {
+    let image = Image::new("");
+    image.shell(
+        r#"a=$(printf '\344'); b=$(printf '\366'); mkdir -p tree/d$a; cd tree/d$a; echo x > f$a; touch g$a g$b
+           cd ../..; mke2fs -qF -t ext4 -d tree disk"#,
+    );
+    let (_dir, files) = image.back_up();
+    let (mut tree, mut content) = (open(&files, None).unwrap(), Vec::new());
+    tree.get("/d\u{fffd}/f\u{fffd}", &mut content).unwrap();
+    assert_eq!(content, b"x\n");
+    assert!(tree.entry("/d\u{fffd}/g\u{fffd}").unwrap_err().to_string().contains("several names"));
 }

@@ -92,7 +92,8 @@ impl Backups {
         }
         let repository = self.repository(&self.target(&backup.target).await?).await?;
         let id = backup.id.to_string();
-        let place = Place { partition: query.partition, volume: query.volume.clone() };
+        let place =
+            Place { partition: query.partition, volume: query.volume.clone(), is_on_data_disk: query.disk.is_some() };
         let readers = self.readers.clone();
         let emulate = *self.node.domains.accel.borrow() == Accel::Tcg;
         Ok(Box::new(move || repository.files(&id, &file)?.open(&place, &readers, emulate)))
@@ -111,6 +112,7 @@ fn shown(entry: Entry) -> BackupEntry {
         kind: kind.to_owned(),
         size: ByteSize::bytes(entry.size),
         mode: Some(format!("{:04o}", entry.mode)),
+        owner: Some(format!("{}:{}", entry.owner, entry.group)),
         modified_at: Some(Time(Timestamp(entry.modified.saturating_mul(1000)))),
     }
 }

@@ -45,6 +45,9 @@ pub struct BackupEntry {
     /// Its permissions, in octal, such as `0644`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<String>,
+    /// The numbers of its user and group, such as `1000:1000`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// When it was last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modified_at: Option<Time>,

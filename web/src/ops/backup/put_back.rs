@@ -10,10 +10,7 @@ use waifud_api::{
     agent::{ExecOutput, ExecRequest},
     backup::{BackupFileQuery, FilesRestored, RestoreFiles},
 };
-use waifud_control::{
-    error::ControlError,
-    ports::{AgentError, BackupsError, NewFile},
-};
+use waifud_control::ports::{AgentError, BackupsError, NewFile};
 use waifud_model::{
     backup::{Backup, short_id},
     vm::{Console, Vm},
@@ -22,10 +19,22 @@ use waifud_model::{
 /// The most that is kept of a script's output.
 const OUTPUT_MAX: usize = 8192;
 
-/// Creates the directory `$1`, and the private one `$2` in it.
-const BEGIN: &str = r#"
+/// Prints how many of the last parts of the path `$1` do not exist.
+const MISSING: &str = r#"
 command -v tar > /dev/null || { echo "the guest has no tar" >&2; exit 1; }
-umask 022 && mkdir -p "$1" && mkdir -m 700 "$2"
+path=$1 count=0
+until [ -e "$path/" ] || [ -z "$path" ]; do path=${path%/*} count=$((count + 1)); done
+echo $count
+"#;
+
+/// Creates the directory `$1`, and the private one `$2` in it. The other arguments are directories to create first, each with its
+/// owner and mode.
+const BEGIN: &str = r#"
+directory=$1 hidden=$2 && shift 2
+while [ $# != 0 ]; do
+    mkdir -m 700 "$1" && chown -h "$2" "$1" && chmod "$3" "$1" && shift 3 || exit 1
+done
+umask 022 && mkdir -p "$directory" && mkdir -m 700 "$hidden"
 "#;
 
 /// Unpacks `$1/archive`, moves its top entry `$2` to the first free name beside `$1`, and prints what it has added to the name.
@@ -54,18 +63,25 @@ pub(crate) async fn run(
     request: RestoreFiles,
 ) -> Result<FilesRestored, Failure> {
     let directory = destination(&request)?;
-    let RestoreFiles { path, disk, partition, volume, .. } = request;
+    let RestoreFiles { path, disk, partition, volume, to, .. } = request;
     let query = BackupFileQuery { path: Some(path), disk, partition, volume, ..Default::default() };
     let top = app.backups.directory(backup, BackupFileQuery { itself: true, ..query.clone() }).await?.pop();
     let name = top.filter(|top| top.kind != "other").map(|top| top.name);
     let name = name.ok_or_else(|| BackupsError::Invalid("devices, pipes and sockets are not restored".to_owned()))?;
-    let (_, archive) = app.backups.file(backup, BackupFileQuery { archive: true, ..query }).await?;
-    note_reading(app, caller, backup).await;
-
     let directory = directory.trim_end_matches('/');
     let hidden = format!("{directory}/.waifud-{:032x}", rand::random::<u128>());
     let failed = |error| Failure::Agent { vm: vm.name.clone(), error };
-    let begun = script(app, vm, BEGIN, &[&format!("{directory}/"), &hidden]).await;
+    let missing = script(app, vm, MISSING, &[directory]).await.map_err(failed)?;
+    let mut arguments = vec![format!("{directory}/"), hidden.clone()];
+    // The directories above a file may be all that keeps others from reading it.
+    if to.is_none() {
+        let count = missing.parse().map_err(|_| failed(AgentError::Refused(missing)))?;
+        arguments.extend(as_in_backup(app, backup, directory, count).await?);
+    }
+    let (_, archive) = app.backups.file(backup, BackupFileQuery { archive: true, ..query }).await?;
+    note_reading(app, caller, backup).await;
+
+    let begun = script(app, vm, BEGIN, &Vec::from_iter(arguments.iter().map(String::as_str))).await;
     if begun.as_ref().err().is_none_or(AgentError::may_have_acted) {
         console_open::record(app, caller, vm, Console::FileWrite);
     }
@@ -81,6 +97,17 @@ pub(crate) async fn run(
     }
 }
 
+/// The path, owner and mode of `directory` and of those above it, `count` in all and the outermost first.
+async fn as_in_backup(app: &App, backup: &Backup, directory: &str, count: usize) -> Result<Vec<String>, Failure> {
+    let mut found = Vec::new();
+    for path in Path::new(directory).ancestors().take(count).filter_map(Path::to_str) {
+        let query = BackupFileQuery { path: Some(path.to_owned()), itself: true, ..Default::default() };
+        let entry = app.backups.directory(backup, query).await?.pop();
+        found.extend(entry.and_then(|entry| Some([path.to_owned(), entry.owner?, entry.mode?])));
+    }
+    Ok(found.into_iter().rev().flatten().collect())
+}
+
 async fn unpack(
     app: &App,
     vm: &Vm,
@@ -93,12 +120,12 @@ async fn unpack(
 
 /// The directory in the guest. Only a path in the system's own file system says where it was.
 fn destination(request: &RestoreFiles) -> Result<String, Failure> {
-    let wrong = |why: &str| Err(ControlError::Field { field: "to", why: why.to_owned() }.into());
+    let wrong = |why: &str| Err(BackupsError::Invalid(why.to_owned()).into());
     let is_elsewhere = request.disk.is_some() || request.partition.is_some() || request.volume.is_some();
     let path = format!("/{}", request.path.trim_matches('/'));
     match &request.to {
         Some(to) if to.starts_with('/') && !to.contains('\0') => Ok(to.clone()),
-        Some(_) => wrong("it must be the absolute path of a directory in the guest, such as /srv"),
+        Some(_) => wrong("name the directory in the guest by its absolute path, such as /srv"),
         None if is_elsewhere => {
             wrong("name a directory in the guest, because it is unknown where that volume is mounted")
         }

@@ -12,9 +12,9 @@ const IN_MEMORY_MAX = 64 * 2 ** 20;
 
 /** @typedef {{backup: Api.Backup, disk: string, partition?: string, volume?: string}} FileSystem */
 
-/** @param {FileSystem} system @param {"directory" | "file"} kind @param {string} path @param {"true"} [archive] */
-const addressOf = ({ backup, ...place }, kind, path, archive) =>
-  `/backups/${backup.id}/${kind}${query({ path, ...place, archive })}`;
+/** @param {FileSystem} system @param {"directory" | "file"} kind @param {string} path @param {{archive?: "true", itself?: "true"}} [flags] */
+const addressOf = ({ backup, ...place }, kind, path, flags) =>
+  `/backups/${backup.id}/${kind}${query({ path, ...place, ...flags })}`;
 
 /** @param {Api.BackupEntry} entry */
 function labelOf({ name, kind, size: bytes, mode, modified_at }) {
@@ -29,7 +29,11 @@ async function downloadFile(system, path, entry) {
   else save(entry.name, await (await request(address, {})).blob());
 }
 
-/** @param {FileSystem} system @param {string} path */
+/** What a path leads to, also through a link. @param {FileSystem} system @param {string} path @returns {Promise<Api.BackupEntry>} */
+const entryAt = async (system, path) =>
+  (await (await request(addressOf(system, "directory", path, { itself: "true" }), {})).json())[0];
+
+/** @param {FileSystem} system @param {string} path @returns {Promise<void>} */
 async function showDirectory(system, path) {
   // Not `read`, whose time limit is too short for a distant target.
   /** @type {Api.BackupEntry[]} */
@@ -37,16 +41,22 @@ async function showDirectory(system, path) {
   entries.sort((a, b) => Number(b.kind === "directory") - Number(a.kind === "directory"));
   const parts = path.split("/").filter(Boolean);
   const parent = { label: "Parent directory", run: () => showDirectory(system, `/${parts.slice(0, -1).join("/")}`) };
+  // The list of a file has only that file.
+  if (entries.length === 1 && (await entryAt(system, path)).kind !== "directory") return parent.run();
 
   /** @param {Api.BackupEntry} entry @param {string} filter @returns {Action} */
   function open(entry, filter) {
     const inside = `/${[...parts, entry.name].join("/")}`;
-    if (entry.kind === "directory") return { label: labelOf(entry), run: () => showDirectory(system, inside) };
     return {
       label: labelOf(entry),
-      reason: entry.kind === "file" ? "" : "Only regular files can be downloaded alone.",
-      // A menu closes after its entry has run.
-      run: () => downloadFile(system, inside, entry).then(() => show(filter)),
+      reason: entry.kind === "other" ? "Devices, pipes and sockets cannot be downloaded." : "",
+      async run() {
+        const target = entry.kind === "link" ? await entryAt(system, inside) : entry;
+        if (target.kind === "directory") return showDirectory(system, inside);
+        await downloadFile(system, inside, target);
+        // A menu closes after its entry has run.
+        show(filter);
+      },
     };
   }
 
@@ -68,7 +78,8 @@ async function showDirectory(system, path) {
       text: matching.length ? hint : "There are no entries.",
       action: {
         label: "Download this directory as .tar",
-        run: () => download(`${parts.at(-1) ?? "files"}.tar`, `/api/v1${addressOf(system, "file", path, "true")}`),
+        run: () =>
+          download(`${parts.at(-1) ?? "files"}.tar`, `/api/v1${addressOf(system, "file", path, { archive: "true" })}`),
       },
       menu: () => (parts.length ? [parent, ...actions] : actions),
       cancel: "Close",
