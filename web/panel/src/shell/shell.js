@@ -55,7 +55,7 @@ function connection() {
   if (store.connection === "lost")
     return { shape: "silent", text: `${node}, ${duration(store.now - store.heardAt)} old` };
   return store.connection === "live"
-    ? { shape: "running", text: `${node}, live` }
+    ? { shape: "running", text: store.cluster ? `${node}, live` : "Live" }
     : { shape: "busy", text: "Connecting" };
 }
 

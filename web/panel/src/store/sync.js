@@ -145,7 +145,7 @@ export function startSync(sessionChanged) {
     lost() {
       store.connection = "lost";
       // EventSource hides the status. A read finds out whether the session has ended or has other rights.
-      refresh(["cluster", "session"]);
+      refresh([isUser(store.session) ? "vms" : "cluster", "session"]);
     },
   });
   let seconds = 0;

@@ -34,6 +34,16 @@ export const personSteps = {
     page.off("request", note);
     const allowed = ["GET /session", "GET /events", "GET /vms", `GET /vms/${id}`, `POST /vms/${id}/stop`];
     assert.deepEqual([...sent.difference(new Set(allowed))], []);
+
+    // A revoked token shows first as a stream of events that fails.
+    await page.route("**/api/v1/events*", async (route) => {
+      await row(page, "wiki").waitFor();
+      await page.route("**/api/v1/**", (other) => other.fulfill({ status: 401, json: {} }));
+      await route.fulfill({ status: 401, json: {} });
+    });
+    await page.goto(`${cluster.origin}/vms`);
+    await button(page, "Sign in").waitFor({ timeout: 20_000 });
+    await page.unrouteAll({ behavior: "ignoreErrors" });
   },
 
   async "a scope with the right is offered only what it may do with backups"(page, cluster) {
