@@ -82,3 +82,20 @@ async fn from_the_second_sheet(targets: &BackupTargets) -> Result<()> {
     ctl(&cluster, "backup restore --lost --from-node n2 --yes")?;
     check_content(&cluster, targets, 1, "db").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_go_from_server_to_server() -> Result<()> {
+    let (lab, mut targets) = (Lab::plain(3)?, BackupTargets::new()?);
+    let locations = [targets.text("nas"), targets.rest(lab.host(3), true)?, targets.s3(lab.host(3))?];
+    let cluster = with_vm(Cluster::start(lab, WITHOUT_GUESTS).await?, &targets).await?;
+    for (name, location) in ["nas", "vault", "bucket"].iter().zip(&locations) {
+        add_target(&cluster, &targets, name, location)?;
+    }
+    ctl(&cluster, "backup create db --target nas")?;
+    ctl(&cluster, "backup copy db --to vault")?;
+    ctl(&cluster, "backup target remove nas --yes")?;
+    ctl(&cluster, "backup copy db --to bucket")?;
+    ctl(&cluster, "backup target remove vault --yes")?;
+    ctl(&cluster, "backup restore db --as back -N n1")?;
+    check_content(&cluster, &targets, 1, "back").await
+}

@@ -90,6 +90,12 @@ fn cut(cluster: &Cluster, node: usize, from: &[usize]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_guest_never_writes_again() -> Result<()> {
     let (mut cluster, web) = automatic().await?;
+    // A rule gives it the failover, and no replica.
+    on(&cluster, "set web --failover default")?;
+    shows(&cluster, 1, "safety", "on n3, by failover").await?;
+    on(&cluster, "safety set --all --replica 1m --failover automatic")?;
+    shows(&cluster, 1, "safety safety=safe", "on n3, by itself").await?;
+    assert!(on(&cluster, "safety")?.contains("nothing") && !on(&cluster, "show web")?.contains("replica"));
     on(&cluster, "snapshot create web one")?;
     shows(&cluster, 1, "doctor -o json", "have room for this node's VMs").await?;
     refused(&cluster, 1, &["disk", "move", "web", "data", "--pool", "default"], "needs all disks")?;

@@ -202,3 +202,35 @@ async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeNam
         .await
         .map_err(ControlError::Refused)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waifud_model::{firewall::Outside, vm::ImageRef};
+
+    #[test]
+    fn restore_gives_only_what_the_token_or_the_old_vm_has() {
+        let mut saved = VmSpec::new(1, ByteSize::ZERO, ByteSize::ZERO, ImageRef::none());
+        saved.hardware.bridges = vec!["br0".parse().unwrap()];
+        saved.hardware.devices = ["gpu", "media"].iter().map(|name| name.parse().unwrap()).collect();
+        saved.hardware.any_mac = true;
+        let restored = |replaced, limits: &TokenLimits| {
+            let mut spec = saved.clone();
+            let notes = to_token(&mut spec, replaced, &Scope::default(), limits);
+            (spec, notes.join("; "))
+        };
+        let mut limits = TokenLimits { devices: ["media".parse().unwrap()].into(), ..TokenLimits::default() };
+        let (VmSpec { hardware, .. }, notes) = restored(None, &limits);
+        assert!(hardware.bridges.is_empty() && !hardware.any_mac);
+        assert!(hardware.devices.iter().eq(&limits.devices));
+        assert!(notes.ends_with("its cards in the LAN, the device gpu, its further addresses"), "{notes}");
+        assert_eq!(restored(Some(&saved), &limits), (saved.clone(), String::new()));
+
+        limits.bridges = saved.hardware.bridges.iter().cloned().collect();
+        assert_eq!(restored(None, &limits).0.hardware.bridges, saved.hardware.bridges);
+        // A card would lead around the token's limit.
+        limits.outside = Outside::None;
+        let (spec, _) = restored(None, &limits);
+        assert!(spec.hardware.bridges.is_empty() && spec.outside == Outside::None);
+    }
+}
