@@ -144,7 +144,7 @@ impl FromStr for MaxLoss {
         }
         match crate::time::seconds_in(text) {
             Some(seconds @ 40..) => Ok(Self(Some(seconds))),
-            Some(_) => Err("give at least 40s: the loss includes the time between two rounds, and a lease of 20s"),
+            Some(_) => Err("give more than the time between two rounds and a lease of 20s together, and at least 40s"),
             None => Err("give a time with its unit, such as 90s, 5m or 1h"),
         }
     }

@@ -64,6 +64,7 @@ mod revoke;
 mod rights_args;
 pub(crate) mod run;
 pub(crate) mod safety;
+mod safety_rules;
 mod selection;
 mod settings;
 mod shared_args;

@@ -115,13 +115,15 @@ async fn agree_to_replace(
 async fn end(context: &Context, name: &VmName, default: bool) -> Result<Vec<Vm>, Failure> {
     let vm = context.value(context.client.vm(name).await?);
     context.client.follow(&vm);
-    if let Some(replica) = &vm.status.replica {
+    let by_rule = if default { super::safety_rules::asks_for_replica(context, &vm.labels).await? } else { Some(false) };
+    let is_kept = by_rule == Some(true);
+    if let Some(replica) = vm.status.replica.as_ref().filter(|_| !is_kept) {
         let last = vm.status.silent.as_ref().map(|_| format!(" {} is silent, so it may be the last copy.", vm.node));
         lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
-        if vm.status.protection.is_some() && !default {
+        if vm.status.protection.is_some() && by_rule.is_some() {
             context.hint(&format!("warning: without a replica, {name} does not fail over"));
         }
-        let unless = if default { ", unless a safety rule asks for it" } else { "" };
+        let unless = if by_rule.is_none() { ", unless a safety rule asks for it" } else { "" };
         let question = format!("Delete the replica of {name} on {}{unless}?{}", replica.node, last.unwrap_or_default());
         confirm::agree(context, &question).await?;
     }
@@ -132,7 +134,7 @@ async fn end(context: &Context, name: &VmName, default: bool) -> Result<Vec<Vm>,
     let what = match (&vm.status.replica, &after.status.replica) {
         (_, Some(_)) => "keeps its replica",
         (Some(_), None) => "has no replica any more",
-        (None, None) if default => "gets a replica if a rule asks for one",
+        (None, None) if is_kept => "gets a replica",
         (None, None) => "has no replica",
     };
     context.progress.done(&format!("{name} {what}"), if default { "it follows the safety rules" } else { "" });

@@ -2,6 +2,7 @@
 
 use super::{
     backup_schedule::{self as schedule, Guards},
+    safety_rules::rules,
     selection::labels,
 };
 use crate::{
@@ -162,12 +163,6 @@ async fn show(context: &Context, words: &[String]) -> Result<(), Failure> {
         lines.retain(|line| wanted.contains(&line.id));
     }
     context.out.list(&lines)
-}
-
-async fn rules(context: &Context) -> Result<Vec<SafetyRuleSpec>, Failure> {
-    let objects = context.value(context.client.objects(KIND).await?);
-    let specs = objects.into_iter().map(|object| serde_json::from_value(object.spec.0.into()));
-    specs.collect::<Result<_, _>>().map_err(|error| Failure::Io { what: "the rules", source: error.into() })
 }
 
 /// The rule for these labels, which is empty if there is none.

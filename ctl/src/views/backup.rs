@@ -14,6 +14,13 @@ use waifud_model::{
 /// Stands for the cluster's state where a VM is expected. No VM has such a name.
 const CLUSTER: &str = "(cluster)";
 
+pub(super) fn booted(status: &BackupStatus, style: &Style) -> Cell {
+    match &status.boot_test {
+        Some(test) if test.has_failed() => Cell { text: test.result.clone(), tone: Tone::Bad },
+        _ => style.since(status.booted_at).into(),
+    }
+}
+
 fn whose(vm: Option<&VmName>) -> String {
     vm.map_or(CLUSTER, VmName::as_str).to_owned()
 }
@@ -136,7 +143,7 @@ impl Row for BackupStatus {
             Cell::or_dash(self.every),
             style.since(self.newest.as_ref().map(|newest| newest.created_at)).into(),
             style.since(self.verified_at).into(),
-            style.since(self.booted_at).into(),
+            booted(self, style),
             Cell::or_dash(
                 [&self.lost, &self.failure, &self.unreachable, &unbooted, &left_out].into_iter().flatten().next(),
             ),

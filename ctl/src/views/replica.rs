@@ -85,6 +85,7 @@ pub(crate) fn protection(protection: &Protection, style: &Style) -> String {
 pub(crate) fn origins(origins: &Origins, style: &Style) -> Vec<String> {
     let names = |names: &[String]| names.join(", ").replace(Origins::REPLICA, "replica").replace('_', " ");
     let lines = [
+        origins.unmet.as_ref().map(|why| format!("less safe than was asked: {why}")),
         (!origins.by_rule.is_empty()).then(|| format!("by a rule: {}", names(&origins.by_rule))),
         (!origins.off.is_empty()).then(|| format!("switched off for this VM: {}", names(&origins.off))),
         origins.awaited_replica.map(|every| format!("it waits for a new replica, every {}", interval(every))),

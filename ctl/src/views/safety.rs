@@ -1,5 +1,6 @@
 //! The table of `safety`, and its rules.
 
+use super::backup::booted;
 use crate::output::{Cell, Column, Row, Style, Tone};
 use waifud_api::{
     object::SafetyRuleSpec,
@@ -36,12 +37,9 @@ impl Row for VmSafety {
         let starts = match (&self.starts_on, self.survives_in) {
             (Some(node), _) if self.automatic => format!("on {node}, by itself"),
             (Some(node), _) => format!("on {node}, by failover"),
+            (None, Some(_)) if self.loses_quorum => "after waifud recover".to_owned(),
             (None, Some(Survivor::Backup)) => "by backup restore".to_owned(),
             (None, _) => "nowhere".to_owned(),
-        };
-        let booted = match &self.backup.boot_test {
-            Some(test) if test.has_failed() => Cell { text: test.result.clone(), tone: Tone::Bad },
-            _ => style.since(self.backup.booted_at).into(),
         };
         let advice = match (&self.why, &self.to_do) {
             (Some(why), Some(to_do)) => Some(format!("{why}. To do: {to_do}")),
@@ -55,7 +53,7 @@ impl Row for VmSafety {
             starts.into(),
             style.since(self.backup.newest.as_ref().map(|newest| newest.created_at)).into(),
             style.since(self.backup.verified_at).into(),
-            booted,
+            booted(&self.backup, style),
             Cell::or_dash(advice),
         ]
     }

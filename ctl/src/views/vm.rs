@@ -45,7 +45,7 @@ impl Row for Vm {
             self.cpus.to_string().into(),
             Cell::or_dash(self.status.memory_used.map(|used| style.size(used))),
             style.size(self.disk).into(),
-            format!("{}@{}", self.template.name, style.digest(self.template.version)).into(),
+            template(self, style).into(),
             style.words(self.labels.iter().map(|(key, value)| format!("{key}={value}"))).into(),
             style.words(self.status.met.iter().map(|one| word(*one))).into(),
             self.mac.to_string().into(),

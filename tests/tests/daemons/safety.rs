@@ -3,13 +3,17 @@
 use super::{
     backups::add_target,
     lines::{attempt, ctl, refused, shows},
-    support::{text, three_with_template},
+    support::{text, three_with_template, with_template},
 };
 use anyhow::{Context as _, Result};
-use std::fs;
+use std::{
+    cell::RefCell,
+    fs,
+    time::{Duration, Instant},
+};
 use waifud_tests::{
-    cluster::{Cluster, wait},
-    lab::BackupTargets,
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::{BackupTargets, Lab, ShiftedClock, WEBHOOK},
 };
 
 /// Waits until a VM has a complete replica with this interval, and returns its node.
@@ -63,6 +67,8 @@ async fn rule_covers_later_vms_and_yields_to_their_settings() -> Result<()> {
     refused(&cluster, "safety set -l team=a --max-loss 40s", "early: no automatic failover can keep")?;
     ctl(&cluster, "replicate spared --default")?;
     replicated(&cluster, "spared", 60).await?;
+    ctl(&cluster, "replicate spared --every 1h")?;
+    assert!(ctl(&cluster, "replicate spared --default")?.contains("keeps its replica"));
     refused(&cluster, "safety unset --all", "--yes")?;
     ctl(&cluster, "safety unset --all --yes")?;
     shows(&cluster, "show early", "no rule asks for its replica").await?;
@@ -102,7 +108,7 @@ async fn lost_replica_is_replaced_and_then_set_aside() -> Result<()> {
     shows(&cluster, "safety safety=healing", "n2, which has its replica, does not answer").await?;
     shows(&cluster, "history db", "surplus=").await?;
     assert_eq!(replicated(&cluster, "db", 20).await?, "n3");
-    shows(&cluster, "safety", "would have no quorum").await?;
+    shows(&cluster, "safety", "after waifud recover").await?;
     cluster.start_daemon(2)?;
     shows(&cluster, "disk list --unclaimed", "db.moved-").await?;
 
@@ -112,4 +118,45 @@ async fn lost_replica_is_replaced_and_then_set_aside() -> Result<()> {
     ctl(&cluster, &format!("node remove {node} --yes"))?;
     assert_ne!(replicated(&cluster, "db", 20).await?, node);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lasting_shortfall_alerts_and_so_does_its_end() -> Result<()> {
+    let (lab, targets) = (Lab::plain(3)?, BackupTargets::new()?);
+    let clock = ShiftedClock::new(&lab)?;
+    let cluster = with_template(Cluster::start_with_clock(lab, WITHOUT_GUESTS, &clock).await?).await?;
+    let hook = cluster.host(1).spawn("python3", ["-c", WEBHOOK])?;
+    let clock = RefCell::new((clock, Instant::now()));
+    let gets = async |words: &str| {
+        let arrived = wait(words, async || {
+            let (clock, moved) = &mut *clock.borrow_mut();
+            if moved.elapsed() > Duration::from_secs(3) {
+                clock.advance(6).ok()?;
+                *moved = Instant::now();
+            }
+            hook.log().contains(words).then_some(())
+        });
+        arrived.await.with_context(|| hook.log())
+    };
+    add_target(&cluster, &targets, "nas", &targets.text("nas"))?;
+    for line in [
+        "notify set --webhook http://127.0.0.1:8099/",
+        "create -t disk -n db -m 64M -d 16M -N n1 --no-start",
+        "backup create db",
+        "node cordon n2",
+        "node cordon n3",
+        "safety set --all --replica 1d",
+    ] {
+        ctl(&cluster, line)?;
+    }
+    gets("VM db is less safe than was asked").await?;
+    assert!(hook.log().contains("To do: waifuctl node uncordon n2"), "{}", hook.log());
+    shows(&cluster, "show db", "less safe than was asked: no node can keep its replica").await?;
+    ctl(&cluster, "node uncordon n2")?;
+    replicated(&cluster, "db", 24 * 3600).await?;
+    gets("over: VM db is less safe than was asked").await?;
+
+    // These hosts have no libvirt, so none can boot a guest.
+    ctl(&cluster, "backup schedule db --every 1000w --keep 7d --boot-test sun")?;
+    gets("the boot test of VM db cannot run").await
 }

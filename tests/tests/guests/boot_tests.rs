@@ -67,11 +67,22 @@ async fn schedule_boots_backups_where_there_is_room() -> Result<()> {
     assert_eq!(passed.screen_on.context("no picture")?.as_str(), "n2");
     assert!(screen(&cluster, &targets)? >= 640);
 
-    refused(&cluster, 1, &words("backup verify --all --boot --expect never --within 5s"), "within 5 s")?;
+    // The disks and the domain of a test are nothing for the doctor.
+    std::thread::scope(|scope| {
+        let line = words("backup verify --all --boot --expect never --within 5s");
+        let cluster = &cluster;
+        let test = scope.spawn(move || refused(cluster, 1, &line, "within 5 s"));
+        while !test.is_finished() {
+            let doctor = String::from_utf8(cluster.waifuctl(1, &["doctor"])?.stdout)?;
+            assert!(!doctor.contains("unknown VM") && !doctor.contains("libvirt also has"), "{doctor}");
+        }
+        test.join().ok().context("the test has panicked")?
+    })?;
     let failed = tested(&cluster, "failed").await?;
     assert!(screen(&cluster, &targets)? >= 640 && failed.at > passed.at);
     assert!(run("task list --all -o json")?.contains("console: (none) login:"));
     assert!(run("backup status")?.contains("unbootable"));
+    assert!(says(&cluster, &words("backup restore db --as other --dry-run"))?.contains("has failed its boot test"));
     let doctor = cluster.waifuctl(1, &["doctor"])?;
     assert!(!doctor.status.success() && String::from_utf8(doctor.stdout)?.contains("did not print"));
     wait("the alert", async || hook.log().contains("the backup of VM db does not boot").then_some(())).await?;

@@ -41,6 +41,8 @@ pub struct VmSafety {
     pub starts_on: Option<NodeName>,
     /// Whether that node would do so by itself. Otherwise it waits for `waifuctl failover`.
     pub automatic: bool,
+    /// Whether the cluster would have no quorum without its node. Nothing then starts it before `waifud recover`.
+    pub loses_quorum: bool,
     /// Its newest backup, and the checks of its backups.
     pub backup: BackupStatus,
     /// What it lacks.
@@ -106,6 +108,9 @@ pub struct Origins {
     /// When its replica is deleted, because no rule asks for it any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_ends_at: Option<Time>,
+    /// Why the cluster cannot give it the replica or the failover that was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmet: Option<String>,
 }
 
 impl Origins {

@@ -5,7 +5,7 @@ use waifud_model::{event::EventKind, name::TemplateName};
 
 /// These only count or identify. What they mean follows from the other fields.
 const SILENT: &str =
-    "generation disk_life instance task grace phase ended surplus comparisons of_version sha256 origin mac key";
+    "generation disk_life instance task grace phase ended surplus comparisons of_version sha256 origin mac key labels";
 const LINE_MAX: usize = 160;
 
 /// What has happened, as the end of a sentence that begins with its subject: `moved from n1 to n2`.

@@ -23,11 +23,12 @@ pub(in crate::state) fn may_set(view: View<'_>, rule: &SafetyRule) -> Result<(),
     if let Some((every, most)) = rule.replica.zip(rule.max_loss.get())
         && is_too_strict(most, every)
     {
+        let least = u64::from(every) + LASTS.as_secs();
         let (every, lease) = (with_unit(every), LASTS.as_secs());
         bad(
             "max_loss",
             format!(
-                "the rule allows {} s, but a failover can lose the {every} between two rounds, and {lease} s; allow more",
+                "the rule allows {} s, but a failover can lose the {every} between two rounds, and {lease} s; allow more than {least}s",
                 most.as_secs()
             ),
         )?;

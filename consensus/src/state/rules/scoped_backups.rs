@@ -54,7 +54,7 @@ pub(super) fn may_issue(view: View<'_>, rights @ (scope, _): Rights<'_>, command
 /// command must check the ones in the manifest with [`had_labels`].
 pub(in crate::state) fn covered(view: View<'_>, scope: &Scope, id: Sha256) -> Result<Backup, RuleError> {
     let backup = backups::find(view, id)?;
-    let present = view.vms_brief()?.into_iter().map(|brief| brief.vm).find(|vm| Some(vm.guest_id()) == backup.guest());
+    let present = backup.guest().map(|guest| view.vm_of_guest(guest)).transpose()?.flatten();
     if !scope.lists(&backup, present.as_ref()) {
         return Err(backups::missing(id).into());
     }

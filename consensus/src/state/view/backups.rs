@@ -71,6 +71,14 @@ impl View<'_> {
         Ok(self.backups_where("SELECT record FROM backups WHERE id = ?1", [id.0])?.pop())
     }
 
+    /// The VM that has a [guest](Vm::guest_id) now. Only a restored one has another id, and must be searched for.
+    pub fn vm_of_guest(&self, guest: VmId) -> Result<Option<Vm>, ReadError> {
+        match self.vm(guest)?.filter(|vm| vm.guest_id() == guest) {
+            Some(vm) => Ok(Some(vm)),
+            None => Ok(self.vms_brief()?.into_iter().map(|brief| brief.vm).find(|vm| vm.guest_id() == guest)),
+        }
+    }
+
     /// The VM whose card in the cluster's network has this MAC.
     pub fn vm_by_mac(&self, mac: Mac) -> Result<Option<Vm>, ReadError> {
         self.one(&format!("SELECT {} FROM vms WHERE mac = ?1", vm::COLUMNS), [mac.0], vm::read)

@@ -57,6 +57,9 @@ impl Backups {
     }
 
     async fn test(&self, task: &Task, backup: &Backup, vm: &Vm, awaited: &Awaited) -> Result<()> {
+        if self.booting.try_lock().is_err() {
+            task.log("waiting for another boot test on this node".to_owned());
+        }
         let _alone = task.cancellable(self.booting.lock()).await?;
         let mut screen = None;
         let booted = self.try_boot(task, backup, vm, awaited, &mut screen).await;
@@ -159,9 +162,10 @@ impl Backups {
                 let why = match expect {
                     _ if state == TrialState::Off => "the guest switched itself off".to_owned(),
                     Some(text) => format!("the guest did not print {text:?} within {within}"),
-                    None => {
-                        format!("the guest showed neither its agent nor a login on its serial console within {within}")
-                    }
+                    None => format!(
+                        "the guest showed neither its agent nor a login on its serial console within {within}. If it has \
+                         booted, install the guest agent in it"
+                    ),
                 };
                 return Err(Error::NoAnswer { why, last_line: reported.pop().unwrap_or_default() });
             }

@@ -140,12 +140,11 @@ impl Migrator {
         };
         let (name, observed) = (&replica.name, jobs.observer.observed().borrow().clone());
         let voters = jobs.consensus.status().borrow().voters.clone();
-        let left = voters.iter().filter(|node| **node == self.me || (**node != vm.node && observed.takes_part(**node)));
         let pools = jobs.observer.pools(self.me);
         let is_unusable = |pool: &_| pools.get(pool).is_some_and(|pool| pool.health >= PoolHealth::Full);
         if jobs.leases.is_leaving() {
             Some(replica.does_not_answer())
-        } else if left.count() * 2 <= voters.len() {
+        } else if !observed.has_quorum_without(vm.node, &voters, self.me) {
             Some("the cluster would have no quorum without its node".to_owned())
         } else if jobs.observer.is_libvirt_down(self.me) {
             Some(format!("libvirt on {name}, which has its replica, does not answer"))

@@ -68,7 +68,7 @@ pub struct VmStatus {
     /// Present if its failover is automatic, unless it is on Ceph.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
-    /// Present if a safety rule has given it a value, or a person has switched one off.
+    /// Present if a safety rule has given it a value or cannot, or a person has switched one off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origins: Option<Origins>,
     /// How often the guest has crashed and was restarted since it last ran well. Lists omit this.

@@ -180,7 +180,8 @@ impl Examination<'_> {
         let id = node.id;
         let vms = self.control.consensus.read(move |view| view.vms_on(id)).await?;
         let vms: Vec<_> = vms.iter().filter(|vm| vm.phase == Phase::Live).collect();
-        let can_move = |vm: &&Vm| vm.moves.replica.is_some() || vm.spec.is_on_ceph(&node.pools);
+        let has_copy = |vm: &Vm| crate::view::replica(vm, &self.observed).is_some_and(|replica| replica.at.is_some());
+        let can_move = |vm: &&Vm| has_copy(vm) || vm.spec.is_on_ceph(&node.pools);
         let is_manual = |vm: &Vm| vm.spec.failover.is_manual() || vm.desired == Desired::Stopped;
         let reboot = if self.overdue == Some(id) { "It has not returned from waifuctl cluster reboot. " } else { "" };
         Ok((format!("{reboot}{}", losses::load(node, &vms)), vms.iter().copied().filter(can_move).any(is_manual)))

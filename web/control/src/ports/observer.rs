@@ -234,4 +234,10 @@ impl Observed {
     pub fn takes_part(&self, node: NodeId) -> bool {
         self.alive(node).is_some_and(|seen| seen.halted.is_none())
     }
+
+    /// Whether the other voters could still decide on a failover if a node were lost. `me` is this node.
+    pub fn has_quorum_without(&self, lost: NodeId, voters: &BTreeSet<NodeId>, me: NodeId) -> bool {
+        let left = voters.iter().filter(|node| **node != lost && (**node == me || self.takes_part(**node)));
+        left.count() * 2 > voters.len()
+    }
 }

@@ -84,7 +84,7 @@ fn is_too_strict(Wanted { replica, is_automatic, max_loss, .. }: Wanted) -> bool
 }
 
 fn about(vms: &[&Vm], what: &str) -> String {
-    format!("{}: {what}", listed(&Vec::from_iter(vms.iter().map(|vm| vm.name.to_string())), NAMED))
+    format!("for {}: {what}", listed(&Vec::from_iter(vms.iter().map(|vm| vm.name.to_string())), NAMED))
 }
 
 /// The room that new replicas of these VMs need.

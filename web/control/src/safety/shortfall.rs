@@ -85,9 +85,8 @@ impl<'a> Situation<'a> {
         node == self.control.node || self.observed.alive(node).is_some()
     }
 
-    /// Whether the others could still decide on a failover.
     pub(super) fn has_quorum_without(&self, node: NodeId) -> bool {
-        self.voters.iter().filter(|voter| **voter != node && self.is_alive(**voter)).count() * 2 > self.voters.len()
+        self.observed.has_quorum_without(node, &self.voters, self.control.node)
     }
 
     pub(crate) fn shortfall(&self, vm: &Vm) -> Option<Shortfall> {
@@ -120,15 +119,23 @@ impl<'a> Situation<'a> {
             (Some(next), _) => (format!("{lack}; {} is getting a new one", next.name), Course::Copies),
             (None, Some(why)) => {
                 let (why, back) = match &moves.replica {
-                    Some(replica) => (format!("{lack}, and {why}"), format!("bring {} back, or make", replica.name)),
-                    None => (why.clone(), "make".to_owned()),
+                    Some(replica) => (format!("{lack}, and {why}"), format!("bring {} back, or ", replica.name)),
+                    None => (why.clone(), String::new()),
                 };
-                let to_do =
-                    format!("{back} another node fit. To do without a replica: waifuctl replicate {name} --off");
+                let cordoned =
+                    self.nodes.iter().find(|node| node.cordoned && node.id != vm.node && self.is_alive(node.id));
+                let room = cordoned.map_or_else(
+                    || "make room on another node, or add one".to_owned(),
+                    |node| format!("waifuctl node uncordon {}", node.name),
+                );
+                let to_do = format!("{back}{room}. To do without a replica: waifuctl replicate {name} --off");
                 (why, Course::Stuck(to_do))
             }
             _ if self.control.consensus.check_level(level::FIFTH).is_err() => {
                 (lack, Course::Stuck(format!("waifuctl replicate {name} --to NODE")))
+            }
+            _ if !self.control.consensus.status().borrow().is_led => {
+                (format!("{lack}, and healing needs a quorum"), Course::Stuck("bring the silent nodes back".to_owned()))
             }
             _ if moves.replica.is_none() => (format!("{lack} yet"), Course::Waits),
             _ => {

@@ -38,6 +38,7 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<VmSafety>, Cont
         [_] => SCHEDULE.to_owned(),
         [first, ..] => format!("{SCHEDULE} --target {}", targets.iter().find(|it| !it.read_only).unwrap_or(first).name),
     };
+    let schedule = if scope.is_whole() { schedule } else { format!("ask an admin for: {schedule}") };
     let backups = backup_status::all(control, scope).await?.into_iter();
     let mut backups: BTreeMap<_, _> = backups.filter_map(|status| Some((status.vm.clone()?, status))).collect();
     // The VMs of one node on Ceph need their room together.
@@ -89,6 +90,7 @@ fn outlook(
         loses_since: newest.map(|(at, _)| at),
         automatic: starts_on.is_some() && is_ready && vm.desired != Desired::Stopped,
         starts_on,
+        loses_quorum: !situation.has_quorum_without(vm.node),
         backup,
         why: None,
         to_do: None,
@@ -148,7 +150,7 @@ fn verdict(
     };
     if matches!(vm.spec.origins.replica, ReplicaOrigin::Ended(_)) && !vm.spec.protected {
         let why = "no rule asks for its replica, which is deleted within a day".to_owned();
-        (state, Some(why), Some(format!("to keep it: waifuctl replicate {name}")))
+        (state, Some(why), Some(format!("nothing, or keep it: waifuctl replicate {name}")))
     } else if line.survives_in.is_some() && situation.nodes.len() > 1 && !situation.has_quorum_without(vm.node) {
         (state, Some(NO_QUORUM.to_owned()), Some(MORE_VOTERS.to_owned()))
     } else if !is_scheduled && !vm.is_job() {

@@ -174,6 +174,7 @@ fn origins(vm: &Vm) -> Option<Origins> {
             ReplicaOrigin::Ended(since) if !vm.spec.protected => Some(since.plus(safety::KEPT_FOR).into()),
             _ => None,
         },
+        unmet: vm.moves.unmet.clone(),
     };
     (found != Origins::default()).then_some(found)
 }

@@ -10,7 +10,7 @@ declare namespace Api {
   type Arch = ("x86_64" | "aarch64");
   type AuditEntry = { "actor": Actor; "at": Time; "command": string; "effects": Effect[]; "index": number; "person"?: string; "role": Role; "token"?: string };
   type Backup = { "added": number; "boot_test"?: BootTest; "booted_at"?: Time; "by_scope"?: boolean; "copy_of"?: string; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "outside_scope"?: boolean; "renamed"?: boolean; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
-  type BackupEntry = { "kind": string; "mode"?: string; "modified_at"?: Time; "name": string; "size": number };
+  type BackupEntry = { "kind": string; "mode"?: string; "modified_at"?: Time; "name": string; "owner"?: string; "size": number };
   type BackupSchedule = { "at"?: string; "boot_test"?: string; "cluster"?: boolean; "copy_to"?: string; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "target"?: string; "verify_at"?: string; "vm"?: string };
   type BackupStatus = { "boot_test"?: BootTest; "booted_at"?: Time; "every"?: string; "failure"?: string; "left_out"?: string[]; "lost"?: string; "newest"?: Backup; "next_at"?: Time; "node"?: string; "passed_over"?: string; "state": string; "unreachable"?: string; "verified_at"?: Time; "vm"?: string };
   type BackupTarget = { "backups": number; "deleting": number; "freed"?: number; "location": string; "name": string; "problem"?: string; "pruned_at"?: Time; "pruning"?: string; "rate"?: number; "read_only"?: boolean; "sheet_confirmed": boolean; "unreachable"?: string };
@@ -114,7 +114,7 @@ declare namespace Api {
   type ObjectKind = { "fields": string[]; "is_exclusive": boolean; "is_given": boolean; "keys": string[]; "kind": string; "may_change": boolean; "may_read": boolean; "schema": Record<string, unknown>; "secrets": string[]; "texts": string[]; "title": string };
   type ObjectSpec = Record<string, unknown>;
   type Obstacle = { "remedy": string; "why": string };
-  type Origins = { "awaited_replica"?: number; "by_rule"?: string[]; "off"?: string[]; "replica_ends_at"?: Time };
+  type Origins = { "awaited_replica"?: number; "by_rule"?: string[]; "off"?: string[]; "replica_ends_at"?: Time; "unmet"?: string };
   type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };
   type Overcommit = { "disk": number; "running_only": boolean };
   type PendingChange = { "field": string; "now": string; "wanted": string; "why": string };
@@ -186,7 +186,7 @@ declare namespace Api {
   type VmDisks = { "disks": Disk[]; "outside"?: OutsideDisk[]; "problem"?: string };
   type VmImport = { "any_mac"?: boolean; "arch"?: Arch; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cluster_card"?: boolean; "cpu_features"?: string; "cpu_model"?: string; "cpus": number; "description"?: string; "devices"?: string; "disk_bus"?: string; "disk_iops"?: number; "disk_rate"?: string; "disks"?: NamedDiskFile[]; "firmware"?: Firmware; "generation_id"?: boolean; "labels"?: Record<string, string>; "local_clock"?: boolean; "machine"?: string; "macs"?: string; "memory": number; "multiqueue"?: boolean; "name": string; "nested"?: boolean; "net_rate"?: string; "node"?: string; "os"?: string; "pool"?: string; "protected"?: boolean; "root": DiskFile; "secure_boot"?: boolean; "start_order"?: number; "stopped"?: boolean; "time_zone"?: string; "tpm"?: boolean; "video_memory"?: string; "virtio_mem"?: boolean; "vlans"?: string };
   type VmRename = { "name": string };
-  type VmSafety = { "automatic": boolean; "backup": BackupStatus; "id": string; "loses_since"?: Time; "node": string; "starts_on"?: string; "state": SafetyState; "survives_in"?: Survivor; "to_do"?: string; "vm": string; "why"?: string };
+  type VmSafety = { "automatic": boolean; "backup": BackupStatus; "id": string; "loses_quorum": boolean; "loses_since"?: Time; "node": string; "starts_on"?: string; "state": SafetyState; "survives_in"?: Survivor; "to_do"?: string; "vm": string; "why"?: string };
   type VmSetting = { "choices": string[]; "default": unknown; "help": string; "name": string; "since": number; "waits": boolean };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
   type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "deletion_is_final"?: boolean; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "origins"?: Origins; "pending": boolean; "protection"?: Protection; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };

@@ -34,8 +34,9 @@ export function lossText({ survives_in, loses_since }, now) {
 }
 
 /** @param {Api.VmSafety} line */
-export function startText({ starts_on, automatic, survives_in }) {
+export function startText({ starts_on, automatic, survives_in, loses_quorum }) {
   if (starts_on) return `on ${starts_on}, by ${automatic ? "itself" : "failover"}`;
+  if (survives_in && loses_quorum) return "after waifud recover";
   return survives_in === "backup" ? "by backup restore" : "nowhere";
 }
 

@@ -3,7 +3,7 @@ import Alpine from "@alpinejs/csp";
 import { objectPage } from "../logic/addresses.js";
 import { filterVms } from "../logic/filter.js";
 import { memo } from "../logic/memo.js";
-import { hasScope } from "../logic/rights.js";
+import { hasScope, missingRight } from "../logic/rights.js";
 import {
   advice,
   ago,
@@ -61,7 +61,11 @@ export const safetySection = (safety) =>
       isScoped: () => hasScope(store.session),
       counts: () => stateCounts(safety().lines ?? []),
       filter: (/** @type {string} */ text) => Object.assign(typed, { text }),
-      rules: { label: "Safety rules…", run: async () => (await import("../actions/safety-rules.js")).showRules() },
+      rules: {
+        label: "Safety rules…",
+        reason: hasScope(store.session) ? missingRight(store.session, "operator") : "",
+        run: async () => (await import("../actions/safety-rules.js")).showRules(),
+      },
       list: longTable(
         {
           caption: "Safety",

@@ -30,6 +30,7 @@ test("a line says what is lost and who starts the VM", () => {
   const text = (line) => `${lossText({ loses_since: "1970-01-01T00:00:00Z", ...line }, 40_000)}; ${startText(line)}`;
   assert.equal(text({}), "everything; nowhere");
   assert.equal(text({ survives_in: "backup" }), "40 s (backup); by backup restore");
+  assert.equal(text({ survives_in: "backup", loses_quorum: true }), "40 s (backup); after waifud recover");
   assert.equal(text({ survives_in: "replica", starts_on: "n2" }), "40 s (replica); on n2, by failover");
   assert.equal(text({ survives_in: "ceph", starts_on: "n2", automatic: true }), "nothing (Ceph); on n2, by itself");
 });

@@ -135,6 +135,10 @@ async fn plan_for(
     let mut notes = Vec::from_iter(
         backup.foreign.then(|| format!("another cluster made this backup, on its node {}", backup.node)),
     );
+    let failed = backup.proof.boot_test.as_ref().filter(|test| test.backup == backup.id && test.has_failed());
+    notes.extend(
+        failed.map(|_| "warning: this backup has failed its boot test; waifuctl backup list shows others".to_owned()),
+    );
     let mut spec = was.spec.clone();
     spec.origins = crate::ops::replica::origins_for_return(app, &was);
     spec.leave_template(version.as_ref());

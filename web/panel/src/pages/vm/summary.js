@@ -46,6 +46,7 @@ function facts(vm) {
     ["CPUs", vm.cpus],
     ["Memory", size(vm.memory)],
     ["Disks", size(diskTotal(vm) || undefined)],
+    ["Less safe than was asked", vm.status.origins?.unmet ?? ""],
     ["Replica", replicaFact(vm, store.now)],
     ["If its node is lost", vm.status.protection ? protectionText(vm.status.protection, store.now) : ""],
     ["Template", name ? [{ text: name, href: `/templates/${name}` }, ` ${version.slice(0, 8)}`] : "None"],
