@@ -67,7 +67,7 @@ async fn every_file_system_gives_back_the_same_directory() -> Result<()> {
 
     same("ext4", "db:/docs --partition 2")?;
     refuses(&format!("backup get db:/docs --partition 2 {}", targets.text("ext4/script")), "exists")?;
-    refuses("backup files db:/", "package guestfish")?;
+    refuses("backup files db:/", "needs libguestfs")?;
     let _reader = start_reader(&cluster)?;
     same("root", "db:/docs")?;
     same("xfs", "db:/docs --partition 3")?;
