@@ -171,6 +171,9 @@ stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }
 suite stock_files release 60
 stock_files() { tests/lab/stock.sh trixie-guestfs install files_in_backups check; }
 
+suite guests_lvm release 25
+guests_lvm() { tests/lab/guests-lvm.sh; }
+
 suite bench release 10
 bench() { tests/lab/bench.sh --smoke; }
 
