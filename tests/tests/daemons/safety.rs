@@ -149,9 +149,9 @@ async fn lasting_shortfall_alerts_and_so_does_its_end() -> Result<()> {
     ] {
         ctl(&cluster, line)?;
     }
+    shows(&cluster, "show db", "less safe than was asked: no node can keep its replica").await?;
     gets("VM db is less safe than was asked").await?;
     assert!(hook.log().contains("To do: waifuctl node uncordon n2"), "{}", hook.log());
-    shows(&cluster, "show db", "less safe than was asked: no node can keep its replica").await?;
     ctl(&cluster, "node uncordon n2")?;
     replicated(&cluster, "db", 24 * 3600).await?;
     gets("over: VM db is less safe than was asked").await?;

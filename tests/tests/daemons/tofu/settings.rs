@@ -30,6 +30,11 @@ resource "waifud_device" "it" {
   node = "n1"
   dir  = "SHARED"
 }
+resource "waifud_safety_rule" "it" {
+  labels   = { env = "prod" }
+  replica  = "60s"
+  failover = "automatic"
+}
 resource "waifud_catalog" "it" {
   name = "own"
   url  = "https://images.invalid/own.qcow2"
