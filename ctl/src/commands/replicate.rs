@@ -135,6 +135,7 @@ async fn end(context: &Context, name: &VmName, default: bool) -> Result<Vec<Vm>,
         (_, Some(_)) => "keeps its replica",
         (Some(_), None) => "has no replica any more",
         (None, None) if is_kept => "gets a replica",
+        (None, None) if by_rule.is_none() => "gets a replica if a rule asks for one",
         (None, None) => "has no replica",
     };
     context.progress.done(&format!("{name} {what}"), if default { "it follows the safety rules" } else { "" });

@@ -108,6 +108,7 @@ async fn lost_replica_is_replaced_and_then_set_aside() -> Result<()> {
     shows(&cluster, "safety safety=healing", "n2, which has its replica, does not answer").await?;
     shows(&cluster, "history db", "surplus=").await?;
     assert_eq!(replicated(&cluster, "db", 20).await?, "n3");
+    shows(&cluster, "safety", "would have no quorum").await?;
     shows(&cluster, "safety", "after waifud recover").await?;
     cluster.start_daemon(2)?;
     shows(&cluster, "disk list --unclaimed", "db.moved-").await?;
