@@ -2,10 +2,10 @@
 
 use crate::{
     commands::{
-        self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, device, doctor,
-        edit, events, exec, export, failover, file, history, import, inventory, list, login, logs, migrate, net, node,
-        notify, panel, pool, power, release, replicate, run, safety, shell, show, snapshot, ssh, task, template, token,
-        top, undelete, vnc, wait,
+        self, adopt, apply, backup, change, cluster, compose, config, console, context, copy, create, delete, device,
+        doctor, edit, events, exec, export, failover, file, history, import, inventory, list, login, logs, migrate,
+        net, node, notify, panel, pool, power, release, replicate, run, safety, shell, show, snapshot, ssh, task,
+        template, token, top, undelete, vnc, wait,
     },
     complete, grammar,
     options::Global,
@@ -52,6 +52,8 @@ pub(crate) enum Command {
     Create(Box<create::Args>),
     /// Run a command in a new VM, and delete the VM
     Run(Box<run::Args>),
+    /// Run a Compose file as an app: a VM that updates and rolls back its containers
+    Compose(Box<compose::Args>),
     /// Show the details of a VM
     Show(show::Args),
     /// Print the IP address of a VM
@@ -264,6 +266,14 @@ mod tests {
             "ls",
             "list --node n1 --label env=prod --status running",
             "launch -n web-1 -t debian-12@9f3c21 -m 512M -c 1 -d 10G -N n1 --ssh-key k --label a=b --count 2 --dry-run",
+            "create -n wiki --image x/y:2 -e A=b -v data:/data -p 8080:80 --at 192.168.1.50 -- serve --all",
+            "run --image rust:1 -e A=b -- cargo --version",
+            "run --image hello-world",
+            "compose -f a.yaml -p shop --profile x up -d --build",
+            "compose logs -f --tail 5 shop web",
+            "compose exec -it web sh -c uptime",
+            "compose update -l env=test --system --schedule off",
+            "set shop --update-at 04:00 --update-system yes",
             "show web-1 -o yaml",
             "ip web-1 --wait --timeout 90s",
             "console web-1",
@@ -392,6 +402,11 @@ mod tests {
             "apply",
             "apply -f web.yaml -l app=shop",
             "apply -f web.yaml --schema",
+            "create -t a -p 8080:80",
+            "run -t a -e A=b -- env",
+            "run --image a --count 2",
+            "compose exec web",
+            "compose down shop -n wiki",
             "export",
             "export web-1 --all",
             "export token/p1",

@@ -100,6 +100,13 @@ pub(crate) fn vms() -> ArgValueCompleter {
     })
 }
 
+pub(crate) fn apps() -> ArgValueCompleter {
+    names(async |client| {
+        let answer = client.vms(&Filter::default()).await?;
+        Ok(answer.value.iter().filter(|vm| vm.status.app.is_some()).map(Row::name).collect())
+    })
+}
+
 pub(crate) fn nodes() -> ArgValueCompleter {
     names(async |client| Ok(client.nodes().await?.value.iter().map(Row::name).collect()))
 }

@@ -3,10 +3,10 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        Selection, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, device,
-        doctor, edit, events, exec, export, failover, file, history, import, inventory, list, local, login, logs,
-        migrate, net, node, notify, panel, pool, power, release, replicate, run, safety, shell, show, snapshot, ssh,
-        task, template, token, top, undelete, vnc, wait,
+        Selection, adopt, apply, backup, change, cluster, compose, config, console, context, copy, create, delete,
+        device, doctor, edit, events, exec, export, failover, file, history, import, inventory, list, local, login,
+        logs, migrate, net, node, notify, panel, pool, power, release, replicate, run, safety, shell, show, snapshot,
+        ssh, task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::{self, Failure},
@@ -49,7 +49,8 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal, shared: Option<&Context>) 
     let ui = || Ui::new(&cli.global, terminal);
     match cli.command {
         Command::List(args) => list::run(context()?, &args).await,
-        Command::Create(args) => create::run(&fresh()?.unchecked(args.unchecked), *args).await,
+        Command::Create(args) => create::run(&fresh()?.unchecked(args.vm.unchecked), *args, cli.global.timeout).await,
+        Command::Compose(args) => compose::run(context()?, *args, cli.global.timeout).await,
         Command::Run(args) => run::run(&fresh()?.unchecked(args.create.unchecked), *args, cli.global.timeout).await,
         Command::Show(args) => show::run(context()?, &args).await,
         Command::Ip(args) => show::ip(context()?, &args).await,

@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn commands_that_name_a_vm_take_patterns_and_labels() {
         // A schedule is not for the VMs that match today, and the VMs of the others may have no record.
-        let others = ["schedule", "adopt", "create", "run"];
+        let others = ["schedule", "adopt", "create", "run", "up"];
         walk(&Cli::tree(), "waifuctl", &mut |command, path| {
             let Some(first) = command.get_positionals().next() else { return };
             let takes = first.get_value_parser().type_id();

@@ -10,8 +10,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     (
         "VMs",
         &[
-            "list", "create", "run", "show", "ip", "start", "stop", "reboot", "pause", "resume", "wait", "reinit",
-            "delete", "undelete", "snapshot", "copy", "migrate", "import", "release",
+            "list", "create", "run", "compose", "show", "ip", "start", "stop", "reboot", "pause", "resume", "wait",
+            "reinit", "delete", "undelete", "snapshot", "copy", "migrate", "import", "release",
         ],
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
@@ -24,9 +24,9 @@ const GROUPS: [(&str, &[&str]); 8] = [
 ];
 
 /// The commands that `waifuctl -h` shows, in this order.
-const EVERYDAY: [&str; 20] = [
-    "list", "create", "show", "ip", "start", "stop", "reboot", "resize", "delete", "ssh", "console", "snapshot",
-    "backup", "migrate", "template", "node", "net", "doctor", "panel", "login",
+const EVERYDAY: [&str; 21] = [
+    "list", "create", "compose", "show", "ip", "start", "stop", "reboot", "resize", "delete", "ssh", "console",
+    "snapshot", "backup", "migrate", "template", "node", "net", "doctor", "panel", "login",
 ];
 /// The options that `waifuctl -h` and `waifuctl create -h` show.
 const EVERYDAY_OPTIONS: &str =

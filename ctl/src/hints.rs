@@ -75,9 +75,18 @@ fn tip(error: &clap::Error, words: &[String], tree: &Command) -> Option<String> 
         return other_command(&path, unknown, tree);
     }
     match (error.kind(), path.as_slice()) {
-        (ErrorKind::MissingRequiredArgument, ["create"]) => {
-            Some("'waifuctl template list' lists the templates; choose one with --template".to_owned())
+        (ErrorKind::MissingRequiredArgument, [command @ ("create" | "run")]) if lacks_only_image(error) => {
+            Some(match *command {
+                "create" => "that option is for a container; to open a port of another VM, use '--forward'".to_owned(),
+                _ => {
+                    "that option is for a container; with a template, put 'env KEY=VALUE' before the command".to_owned()
+                }
+            })
         }
+        (ErrorKind::MissingRequiredArgument, ["create"]) => Some(
+            "'waifuctl template list' lists the templates; choose one with --template, or a container with --image"
+                .to_owned(),
+        ),
         (ErrorKind::MissingRequiredArgument | ErrorKind::ArgumentConflict, ["run"]) => {
             Some("write 'waifuctl run -t TEMPLATE -- COMMAND'; for a VM that stays, use 'waifuctl create'".to_owned())
         }
@@ -103,6 +112,10 @@ fn tip(error: &clap::Error, words: &[String], tree: &Command) -> Option<String> 
         }
         _ => None,
     }
+}
+
+fn lacks_only_image(error: &clap::Error) -> bool {
+    matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::Strings(lacking)) if *lacking == ["--image <IMAGE>"])
 }
 
 /// The command path in `words`, for example `disk`, `add`.
@@ -164,6 +177,9 @@ mod tests {
             ("waifuctl resize web-1 --label a=b", "tip: use 'waifuctl label'"),
             ("waifuctl create", "tip: 'waifuctl template list' lists the templates"),
             ("waifuctl create debian-12", "choose one with --template"),
+            ("waifuctl create -t a -p 80:80", "use '--forward'"),
+            ("waifuctl docker ps", "'waifuctl compose up' runs"),
+            ("waifuctl compose down -v", "keeps all data"),
             ("waifuctl events web-1", "tip: 'waifuctl history web-1' shows the events of one VM"),
             ("waifuctl context show", "'waifuctl context list'"),
             ("waifuctl cluster show", "'waifuctl cluster status'"),

@@ -103,6 +103,13 @@ async fn follow(context: &Context, name: &TemplateName, phase: &Phase) -> ! {
         // The request itself reports a node that fails.
         let Ok(tasks) = context.client.tasks().await else { continue };
         let doing = match tasks.value.iter().find(|task| task.object == object) {
+            Some(task) if task.kind == "build" => {
+                format!(
+                    "{} builds it{}",
+                    task.node,
+                    task.log.last().map(|line| format!(": {}", line.text)).unwrap_or_default()
+                )
+            }
             Some(task) if task.total.is_some() && task.done == task.total => format!("{} checks the image", task.node),
             Some(task) => format!("{} downloads it, {}", task.node, views::task::progress(task)),
             None if has_begun => "a second node copies it".to_owned(),

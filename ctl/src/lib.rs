@@ -13,11 +13,12 @@
 //!   context   ca_file, checksum, confirm, context, documents, edit, endpoint, progress, secret, shell
 //!   output    console, output
 //!   views     complete, views, watch
-//!   wait      apply, image, import, wait
+//!   wait      app, apply, image, import, wait
 //!   commands  commands, grammar, help, hints, managed
 //!   cli       cli, dispatch
 //! ```
 
+mod app;
 mod apply;
 mod ca_file;
 mod checksum;
@@ -100,7 +101,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 /// Whether the command has done its work if its reader wants no more, as in `list | head`. Any other command may have left
 /// something undone, or have a verdict in its exit code.
 fn only_shows(matches: &clap::ArgMatches) -> bool {
-    const NAMES: &str = "audit completions events files help history inventory ip list logs show status top version";
+    const NAMES: &str = "audit completions events files help history inventory ip list logs ps show status top version";
     match matches.subcommand() {
         Some((_, inner)) if inner.subcommand().is_some() => only_shows(inner),
         Some((name, _)) => NAMES.split(' ').any(|known| known == name),

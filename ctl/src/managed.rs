@@ -5,16 +5,17 @@
 //! at SIGINT, so a program that must learn their results blocks that signal.
 
 pub use crate::{
-    apply::defaults::of_vm as vm_defaults,
+    apply::{compare::is_app_data, defaults::of_vm as vm_defaults},
     image::{Image, Source},
 };
 
 use crate::{
+    app::{self, Failed},
     apply::{
         compare, execute,
         plan::{Action, Step},
         read::{self, Origin, Wanted, WantedVm},
-        survey,
+        stacks, survey,
     },
     checksum,
     context::{Context, Ui},
@@ -32,6 +33,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use waifud_api::{
+    app::{AppPlan, AppRequest, AppUp},
     client::{Answer, Client, ClientError},
     document::VmDocument,
     exit::Exit,
@@ -68,6 +70,13 @@ impl From<Failure> for Error {
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         Failure::from(error).into()
+    }
+}
+
+impl From<Failed> for Error {
+    fn from(Failed { failure, output, .. }: Failed) -> Self {
+        let error = Self::from(failure);
+        Self { text: [vec![error.text], output].concat().join("\n"), ..error }
     }
 }
 
@@ -161,7 +170,7 @@ impl Call {
     /// Compares a document with its VM, or with none, and lets the cluster check the change. Changes nothing.
     pub async fn check(&self, document: VmDocument, vm: Option<Vm>) -> Result<Change, Error> {
         let origin = Origin { file: String::new(), line: 0 };
-        let wanted = WantedVm { origin, document, sources: Default::default() };
+        let wanted = WantedVm { origin, document, sources: Default::default(), project: None };
         Ok(Change(survey::step_for(&self.0, wanted, vm).await?))
     }
 
@@ -208,6 +217,20 @@ impl Call {
     /// Waits until a deleted VM is gone. Fails as soon as its node is silent.
     pub async fn wait_until_gone(&self, vm: Vm) -> Result<(), Error> {
         Ok(wait::until(&self.0, vm, Goal::Gone, |_| ()).await.map(drop)?)
+    }
+
+    /// What [`Self::bring_up`] would do. An error lacks the words of Compose, which may quote secrets.
+    pub async fn check_stack(&self, vm: &Vm, files: AppUp) -> Result<AppPlan, Error> {
+        Ok(app::check(&self.0, vm, &mut files.into()).await.map_err(|failed| failed.failure)?)
+    }
+
+    /// Gives an app these files, and waits until its stack is healthy.
+    pub async fn bring_up(&self, vm: &Vm, files: AppUp) -> Result<(), Error> {
+        Ok(stacks::up(&self.0, vm, &mut files.into()).await?)
+    }
+
+    pub async fn bring_down(&self, vm: &Vm) -> Result<(), Error> {
+        Ok(app::change(&self.0, &vm.name, &AppRequest::Down {}).await?)
     }
 
     pub async fn add_image(&self, name: &TemplateName, image: Image) -> Result<TemplateVersion, Error> {

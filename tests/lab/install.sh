@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# install.sh [--for demo|test|bench|ceph|arm|files]: installs the Debian packages that the build and the demonstration, the tests, the
-# benchmarks, a Ceph, an arm64 guest or libguestfs need, on a Debian 12 that has Rust and Node.js. Prints nothing if nothing is missing.
+# install.sh [--for demo|test|bench|ceph|arm|files|apps]: installs the Debian packages that the build and the demonstration, the tests,
+# the benchmarks, a Ceph, an arm64 guest, libguestfs or apps need, on a Debian 12 that has Rust and Node.js.
 #
-# It starts no services, because every host of the lab runs its own libvirtd.
+# It prints nothing if nothing is missing. It starts no services, because every host of the lab runs its own libvirtd.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -27,6 +27,8 @@ ceph=(ceph-common ceph-mgr ceph-mon ceph-osd)
 # From the same suite as `virtual`.
 ceph_in_qemu=qemu-block-extra
 arm=(qemu-system-arm qemu-efi-aarch64)
+# For building the template `apps`. app-images.sh unpacks the servers that its tests need.
+apps=(e2fsprogs erofs-utils kmod xz-utils)
 # Downloaded when the guest image is built, so apt must have a source for it.
 guest_kernel=linux-image-cloud-amd64
 backports_list=/etc/apt/sources.list.d/waifud-lab-backports.sources
@@ -37,6 +39,7 @@ wanted() { # PURPOSE
 	printf '%s\n' "${build[@]}" "${virtual[@]}" "${lab[@]}"
 	[ "$1" != test ] || printf '%s\n' "${test[@]}" "${containers[@]}"
 	[ "$1" != arm ] || printf '%s\n' "${arm[@]}" mmdebstrap
+	[ "$1" != apps ] || printf '%s\n' "${apps[@]}"
 	[ "$1" != files ] || echo guestfish
 	[ "$1" != bench ] || printf '%s\n' "${bench[@]}"
 	[[ $1 != @(ceph|bench) ]] || printf '%s\n' "${ceph[@]}" $ceph_in_qemu
@@ -115,7 +118,7 @@ case "${1:-}" in
 "") ;;
 *) sed -n '2,/^set -/s/^# \{0,1\}//p' "$self" >&2 && exit 2 ;;
 esac
-[[ $purpose =~ ^(demo|test|bench|ceph|arm|files)$ ]] || die "--for demo, test, bench, ceph, arm or files"
+[[ $purpose =~ ^(demo|test|bench|ceph|arm|files|apps)$ ]] || die "--for demo, test, bench, ceph, arm, files or apps"
 
 mapfile -t packages < <(missing "$purpose")
 if [ ${#packages[@]} = 0 ] && knows_the_kernel; then exit 0; fi

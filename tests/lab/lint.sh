@@ -12,7 +12,7 @@ actionlint_version=1.7.12
 scripts() {
 	find . \( -path ./target -o -name node_modules \) -prune -o \( -name '*.sh' -o -path ./.ci/run -o -path '*/stock/run' -o -path '*/stock/pair' \
 		-o -path '*/stock/on-*' -o -path '*/stock/around-*' \
-		-o -path '*/devices/run' -o -path '*/probe/secret' -o -path ./ctl/ansible/inventory \) -print0 |
+		-o -path '*/devices/run' -o -path '*/probe/secret' -o -path ./ctl/ansible/inventory -o -path ./web/appliance/app \) -print0 |
 		xargs -0 shellcheck --severity=warning --external-sources --source-path=tests/lab:tests/lab/stock
 }
 

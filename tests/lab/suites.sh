@@ -134,6 +134,15 @@ files() {
 	RUST_TEST_THREADS=1 cargo_test --test guests -- --ignored backup_files::
 }
 
+suite apps slow 25 web/appliance tests/lab/app{s-image,-images}.sh tests/tests/guests/apps{,/life}.rs
+apps() { cargo_test --test guests -- --ignored apps::life::; }
+
+suite app_program slow 15 web/appliance/{app,'*.jq','*.inc.sh',unpack.sh} tests/lab/app-program.sh
+app_program() { tests/lab/app-program.sh; }
+
+suite app_disk slow 10 web/appliance/{build,init,rc,stop,unpack}.sh tests/lab/app-disk.sh
+app_disk() { tests/lab/app-disk.sh; }
+
 suite browser slow 15 web/panel/{build.mjs,package-lock.json,src,test/browser} ':!*.d.ts' ':!*/browser/sso.mjs' tests/tests/guests/panel.rs
 browser() { cargo_test --test guests panel::; }
 
@@ -223,6 +232,21 @@ kernel_wireguard() { tests/lab/kernel-wireguard.sh; }
 
 suite arm_guest release 10
 arm_guest() { tests/lab/arm-guest.sh; }
+
+suite arm_app release 20
+arm_app() { tests/lab/arm-app.sh; }
+
+suite apps_walk release 45
+apps_walk() { cargo_test --test guests -- --ignored apps::database::; }
+
+suite apps_build release 30
+apps_build() { cargo_test --test guests -- --ignored apps::template::; }
+
+suite apps_https release 15
+apps_https() { cargo_test --test guests -- --ignored apps::https::; }
+
+suite apps_speed release 45
+apps_speed() { cargo_test --test guests -- --ignored --nocapture apps::speed::; }
 
 suite install_walk release 10
 install_walk() { tests/lab/install-walk.sh; }

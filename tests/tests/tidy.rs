@@ -274,6 +274,8 @@ fn no_file_contains_the_path_of_this_clone() {
 fn scripts_are_strict_and_documented() {
     let findings: Vec<String> = files(&[".sh", ".ci/run"])
         .into_iter()
+        // The system of apps has only busybox.
+        .filter(|(path, _)| !path.starts_with("web/appliance/"))
         .filter(|(_, text)| !(text.starts_with("#!/usr/bin/env bash\n# ") && text.contains("\nset -euo pipefail\n")))
         .map(|(path, _)| path)
         .collect();

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use waifud_control::propose::Author;
 use waifud_model::{
     command::{Actor, RequestKey},
+    ids::NodeId,
     scope::Scope,
     token::{ApiToken, Role},
 };
@@ -27,6 +28,11 @@ pub struct Caller {
 pub struct CallerError(String);
 
 impl Caller {
+    /// For work that a node begins by itself.
+    pub(crate) fn of_node(node: NodeId) -> Self {
+        Self { actor: Actor::Node(node), role: Role::Operator, scope: Scope::default() }
+    }
+
     pub(crate) fn author(&self, key: RequestKey) -> Author {
         Author { actor: self.actor.clone(), scope: self.scope.clone(), key }
     }
@@ -83,10 +89,7 @@ impl FromStr for Caller {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waifud_model::{
-        ids::{NodeId, TokenId},
-        labels::Labels,
-    };
+    use waifud_model::{ids::TokenId, labels::Labels};
 
     #[test]
     fn callers_round_trip_as_text() {

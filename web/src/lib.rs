@@ -30,6 +30,7 @@ pub use app::rates::Rates;
 pub use app::{App, Parts};
 pub use auth::bearer;
 pub use caller::Caller;
+pub use ops::apps::watch::maintain as maintain_apps;
 pub use routes::panel::{Panel, PanelFile};
 
 use waifud_model::size::ByteSize;

@@ -76,6 +76,9 @@ crate::vm_struct! {
             /// of waifud 0.3 and older keep their documents.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub lan_dhcp: bool,
+            /// Whether its system is that of an [app](crate::app). Since feature level 5.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub is_app: bool,
         }
     }
 }
@@ -86,7 +89,7 @@ impl Default for Hardware {
             Self {
                 memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false,
                 disk_pools: BTreeMap::new(), installed: false, imported: None, inherited: Inherited::default(),
-                drivers_cd: None, one_socket: false, lan_dhcp: false,
+                drivers_cd: None, one_socket: false, lan_dhcp: false, is_app: false,
             } default hardware
         }
     }

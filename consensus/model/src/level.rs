@@ -15,7 +15,7 @@ use crate::{
     settings,
     sso::SsoCommand,
     storage::StorageCommand,
-    template::TemplateCommand,
+    template::{Source, TemplateCommand},
     token::Role,
 };
 
@@ -39,7 +39,9 @@ impl Command {
                 of_rights(token.role, token.limits.as_ref()).max(fifth_if(!token.creators.is_empty()))
             }
             Self::Sso(SsoCommand::Map { rule, .. }) => of_rights(rule.role, rule.limits.as_ref()),
-            Self::AddTemplateVersion(version) => fifth_if(version.only_for.is_some()),
+            Self::AddTemplateVersion(version) => {
+                fifth_if(version.only_for.is_some() || version.source == Source::Built)
+            }
             Self::ChangeTemplateVersion(change) => fifth_if(change.shared),
             Self::Template(command) => of_template_command(command),
             Self::Storage(command) => of_storage_command(command),
@@ -116,7 +118,7 @@ fn of_template_command(command: &TemplateCommand) -> u32 {
 fn of_storage_command(command: &StorageCommand) -> u32 {
     match command {
         StorageCommand::Import(create) => of_new_vm(create),
-        StorageCommand::ReportErased(_) => FIFTH,
+        StorageCommand::ReportErased(_) | StorageCommand::NoteUpdate(..) => FIFTH,
         StorageCommand::SetPools { .. }
         | StorageCommand::Restore { .. }
         | StorageCommand::SetSchedule(_)

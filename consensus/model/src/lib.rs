@@ -20,6 +20,7 @@
 extern crate self as waifud_model;
 
 pub mod alert;
+pub mod app;
 pub mod backup;
 mod bytes;
 pub mod ca;

@@ -221,7 +221,7 @@ impl Setting {
 pub fn level_of(spec: &VmSpec) -> u32 {
     let plain = VmSpec::new(spec.cpus, spec.memory, spec.disk, spec.image.clone());
     let levels = SETTINGS.iter().filter(|setting| setting.differs(&plain, spec)).map(|setting| setting.since);
-    levels.fold(if spec.origins.is_empty() { level::BASE } else { level::FIFTH }, u32::max)
+    levels.fold(if spec.origins.is_empty() && !spec.hardware.is_app { level::BASE } else { level::FIFTH }, u32::max)
 }
 
 /// The first [`Scoped::Tighter`] setting that a change raises or removes.

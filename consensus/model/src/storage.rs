@@ -211,6 +211,8 @@ pub enum StorageCommand {
     Adopt(VmId),
     /// Records an event about a VM that may be deleted; changes nothing else. Since feature level 5.
     ReportErased(Erasure),
+    /// The owner of an app records how far its update is. Since feature level 5.
+    NoteUpdate(VmId, Box<crate::app::Update>),
 }
 
 /// A node has erased deleted disks before their time, because their pool had less than its reserve.
@@ -242,7 +244,7 @@ impl StorageCommand {
             | Self::SetSchedule(Schedule { target: ScheduleTarget::Vm(vm), .. })
             | Self::DeleteSchedule(ScheduleTarget::Vm(vm))
             | Self::Retain(Series { vm: Some(vm), target: None }, _) => Some(*vm),
-            Self::Retain(..) | Self::ForgetDetached(..) | Self::ReportErased(_) => None,
+            Self::Retain(..) | Self::ForgetDetached(..) | Self::ReportErased(_) | Self::NoteUpdate(..) => None,
             Self::ReportAhead(_) | Self::ForgetAhead(_) | Self::Adopt(_) => None,
             Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
             // These leave disks on the host that no quota counts, or reach its files.

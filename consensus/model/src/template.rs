@@ -88,7 +88,7 @@ impl TemplateVersion {
     pub fn guest(&self) -> GuestSystem {
         let url = match &self.source {
             Source::Url(url) => url,
-            Source::Upload => "",
+            Source::Upload | Source::Built => "",
         };
         let system = self.system.clone().or(GuestSystem::of_names(self.template.as_str(), url));
         // Baselines exist only for x86.
@@ -127,6 +127,8 @@ pub enum ImageFormat {
 pub enum Source {
     Upload,
     Url(String),
+    /// The cluster has built it in a VM. Since feature level 5.
+    Built,
 }
 
 #[cfg(test)]

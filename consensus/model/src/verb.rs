@@ -88,6 +88,7 @@ impl Command {
             Self::Storage(StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_)) => "report_ahead",
             Self::Storage(StorageCommand::Adopt(_)) => "adopt_vm",
             Self::Storage(StorageCommand::ReportErased(_)) => "report_erased_disks",
+            Self::Storage(StorageCommand::NoteUpdate(..)) => "update_app",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

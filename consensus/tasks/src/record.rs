@@ -42,6 +42,8 @@ pub enum Kind {
     Import,
     Migration,
     Replication,
+    App,
+    Build,
 }
 
 impl Kind {
@@ -59,6 +61,8 @@ impl Kind {
             Self::Import => "import",
             Self::Migration => "migration",
             Self::Replication => "replication",
+            Self::App => "app",
+            Self::Build => "build",
         }
     }
 }

@@ -200,6 +200,8 @@ pub(crate) fn vm_change() -> VmChange {
         start_after: None,
         max_loss: None,
         backup_without: None,
+        update_at: None,
+        update_system: None,
         outside: None,
         also_reaches: None,
         passive: None,

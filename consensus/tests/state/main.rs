@@ -6,6 +6,7 @@
 mod addresses;
 mod ahead;
 mod apply_cache;
+mod apps;
 mod backups;
 mod capacity;
 mod cds;

@@ -9,7 +9,7 @@ use expect_test::expect_file;
 use std::fmt::Write as _;
 
 /// The others follow by name.
-const FIRST: [&str; 5] = ["waifud_vm", "waifud_template", "waifud_rule", "waifud_forward", "waifud_vms"];
+const FIRST: [&str; 6] = ["waifud_vm", "waifud_app", "waifud_template", "waifud_rule", "waifud_forward", "waifud_vms"];
 
 fn section(page: &mut String, title: &str, schema: Schema) {
     let mut block = schema.block.unwrap();

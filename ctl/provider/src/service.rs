@@ -3,6 +3,7 @@
 //! A call that fails returns the prior state, so that OpenTofu forgets nothing.
 
 use crate::{
+    app::App,
     configured, data,
     network::{Forward, RuleResource},
     protocol::{
@@ -58,6 +59,7 @@ impl Service {
             _ => {
                 return match Named::decode(request)?.type_name.trim_start_matches(PREFIX) {
                     name if name == Vm.name() => self.about(&Vm, method, request).await,
+                    name if name == App.name() => self.about(&App, method, request).await,
                     name if name == Template.name() => self.about(&Template, method, request).await,
                     name if name == Forward.name() => self.about(&Forward, method, request).await,
                     name if name == RuleResource.name() => self.about(&RuleResource, method, request).await,
@@ -256,7 +258,11 @@ pub(crate) fn schemas() -> Schemas {
                  default context, or at the local socket.";
     Schemas {
         provider: Some(Schema::new(about, options)),
-        resources: SETTINGS.iter().map(of).chain([of(&Vm), of(&Template), of(&Forward), of(&RuleResource)]).collect(),
+        resources: SETTINGS
+            .iter()
+            .map(of)
+            .chain([of(&Vm), of(&App), of(&Template), of(&Forward), of(&RuleResource)])
+            .collect(),
         data_sources: data::schemas().into(),
         capabilities: Some(Capabilities { plan_destroy: true }),
     }

@@ -11,6 +11,7 @@ pub(crate) use safety::{ReplicaChange, after_replica, names_default, replica};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Display};
 use waifud_api::{
+    app::DATA_DISK,
     cloud_init::CloudInit,
     document::{Size, VmDocument},
     template::TemplateSelector,
@@ -200,7 +201,7 @@ impl Finder {
             self.field(field, shown(old), Some(size.0.to_string()));
             self.difference.update.disks.insert(name.clone(), Some(size.0));
         }
-        for (name, size) in have.iter().filter(|(name, _)| !wanted.contains_key(*name)) {
+        for (name, size) in have.iter().filter(|(name, _)| !wanted.contains_key(*name) && !is_app_data(vm, name)) {
             self.field(format!("disks.{name}"), shown(Some(*size)), None);
             self.difference.update.disks.insert(name.clone(), None);
             self.difference.lost.push((name.clone(), *size));
@@ -301,6 +302,11 @@ impl Finder {
             self.difference.running = document.running;
         }
     }
+}
+
+/// Whether a disk is the one that every app has. A document need not list it.
+pub fn is_app_data(vm: &Vm, disk: &DiskName) -> bool {
+    vm.status.app.is_some() && disk.as_str() == DATA_DISK
 }
 
 /// The changes that turn the labels `have` into `wanted`.

@@ -11,6 +11,7 @@ use super::{
     templates,
 };
 use crate::{
+    app,
     context::Context,
     exit::Failure,
     views::placement::reasons,
@@ -25,6 +26,7 @@ use waifud_api::{
     vm_change::VmUpdate,
 };
 use waifud_model::{
+    app::is_template,
     digest::Blake3,
     hardware::{CardModel, DiskBus, Firmware, GuestOs, TimeZone},
     name::VmName,
@@ -62,6 +64,7 @@ pub(crate) async fn take(context: &Context, action: Action) -> Result<Option<(Vm
         | Action::DeleteRule { .. }
         | Action::Setting(_)
         | Action::Restore { .. }
+        | Action::Stack(_)
         | Action::LeftOut
         | Action::Unchanged
         | Action::Surplus { .. }
@@ -80,6 +83,12 @@ fn is_held(wanted: &WantedVm, request: &VmCreate) -> bool {
 
 /// Has the cluster record a new VM. [`complete`] must follow.
 pub(crate) async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Result<Vm, Failure> {
+    if is_template(&request.template.name) {
+        // New VMs are created at the same time, and only the first one needs to ask.
+        static BUILD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _turn = BUILD.lock().await;
+        app::ensure_template(context, &request.template.name).await?;
+    }
     let stated = StatedDefaults::in_document(&wanted.document);
     let request = &VmCreate { start: request.start && !is_held(wanted, request), ..request.clone() };
     let mut life = 0;

@@ -19,11 +19,12 @@ pub(crate) use waifud_api::document::describe_vm as vm;
 /// Describes the upstream of a template, or else its newest version; none if it was uploaded from a file and therefore has no URL.
 pub(crate) fn template(template: &Template) -> Option<TemplateDocument> {
     let newest = template.versions.first()?;
-    let url = newest.url.clone()?;
+    let is_fixed = template.upstream.is_none();
+    // A template that the cluster builds has an upstream, but no URL.
+    let url = if is_fixed { newest.url.clone()? } else { newest.url.clone().unwrap_or_default() };
     // What the template's name and the URL show is left out, like other defaults.
     let implied = GuestSystem::of_names(template.name.as_str(), &url);
     let GuestSystem { user, arch, least_cpu, firmware, os } = newest.system().without(&implied);
-    let is_fixed = template.upstream.is_none();
     Some(TemplateDocument {
         name: template.name.clone(),
         url: is_fixed.then_some(url),

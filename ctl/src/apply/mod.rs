@@ -6,6 +6,7 @@
 //!               v
 //!   API ──> survey.rs  reads the current state, checks changes with dry runs ──> plan.rs  one step for each object
 //!               │        compare.rs  (pure) differences between a document and a VM
+//!               │        stacks.rs   differences of an app's files, which its guest finds
 //!               v
 //!             show.rs  the plan as text ──> confirmed ──> run.rs  kind by kind; a failed step does not stop the others
 //!
@@ -30,5 +31,6 @@ mod restore;
 mod rules;
 pub(crate) mod run;
 pub(crate) mod show;
+pub(crate) mod stacks;
 pub(crate) mod survey;
 mod templates;

@@ -40,6 +40,7 @@ pub(super) struct Network<'a> {
     pub(super) labels: BTreeMap<VmName, Labels>,
     /// The VMs to which no forward leads by their labels.
     passive: BTreeSet<VmName>,
+    apps: BTreeSet<VmName>,
     /// The VMs that no file has, but that cannot be deleted. They keep their forwards and schedules.
     pub(super) spared: BTreeSet<VmName>,
     pub(super) options: &'a Options,
@@ -109,6 +110,7 @@ impl<'a> Network<'a> {
             rules,
             labels,
             passive,
+            apps: live().filter(|vm| vm.status.app.is_some()).map(|vm| vm.name.clone()).collect(),
             spared: BTreeSet::new(),
             options,
             mentioned,
@@ -157,6 +159,17 @@ impl<'a> Network<'a> {
         named.into_iter().chain(labelled).map(|(name, _)| name).collect()
     }
 
+    /// Whether a forward is such as the cluster makes for a port of an app's stack, and the files have no other one to that port.
+    /// Only a running guest could say whether the stack has the port.
+    fn may_be_published(&self, forward: &Forward) -> bool {
+        let Some(ports) = forward.ports.filter(|ports| ports.outer == ports.inner) else { return false };
+        let takes_its_place = |wanted: &ForwardCreate| {
+            wanted.vm == forward.vm && wanted.ports.is_some_and(|own| Ports { outer: own.inner, ..own } == ports)
+        };
+        forward.vm.as_ref().is_some_and(|vm| self.apps.contains(vm))
+            && !self.wanted_forwards.iter().any(takes_its_place)
+    }
+
     /// The forwards that no file has or replaces. One has something in its place if the files have a forward with its target, or
     /// limit a port of a guest to which it leads to some networks.
     pub(super) fn other_forwards(&self) -> Vec<OtherForward<'_>> {
@@ -170,6 +183,9 @@ impl<'a> Network<'a> {
         }
         let mut others = Vec::new();
         for forward in self.forwards.iter().filter(|forward| !openings.contains(&forward.opening)) {
+            if self.may_be_published(forward) {
+                continue;
+            }
             let (request, is_covered) = (forward.request(), self.covers(forward));
             let other = |wanted: Vec<_>, is_shared: bool| {
                 let is_pruned = self.options.prune && !wanted.is_empty() && !is_shared;

@@ -4,6 +4,7 @@ use super::{
     compare::{Difference, Field},
     objects::Setting,
     read::{WantedTemplate, WantedVm},
+    stacks::Stack,
 };
 use serde::Serialize;
 use waifud_api::{
@@ -74,6 +75,10 @@ impl Object {
         Self { kind: "vm", name: name.to_string() }
     }
 
+    pub(super) fn app(name: impl ToString) -> Self {
+        Self { kind: "app", name: name.to_string() }
+    }
+
     pub(crate) fn template(name: impl ToString) -> Self {
         Self { kind: "template", name: name.to_string() }
     }
@@ -129,7 +134,8 @@ pub(crate) enum Action {
         difference: Box<Difference>,
         cloud_init: Option<Box<CloudInit>>,
     },
-
+    /// Brings the stack of an app up.
+    Stack(Box<Stack>),
     /// Adds a forward. With `fields`, it replaces one that differs in them.
     Forward {
         request: ForwardCreate,
@@ -203,6 +209,7 @@ impl Action {
             Self::Change { difference, .. } => (&difference.fields, &[]),
             Self::ChangeTemplate { fields, .. } | Self::Forward { fields, .. } => (fields, &[]),
             Self::Setting(setting) => (&setting.fields, &[]),
+            Self::Stack(stack) => (&stack.fields, &[]),
             Self::Cannot { fields, why, .. } => (fields, why),
             Self::Surplus { why } => (&[], why),
             _ => (&[], &[]),
@@ -219,7 +226,8 @@ impl Action {
             },
             Self::Create { .. } | Self::Restore { .. } | Self::Rule { .. } => Effect::Create,
             Self::Forward { fields, .. } if fields.is_empty() => Effect::Create,
-            Self::Change { .. } | Self::ChangeTemplate { .. } | Self::Forward { .. } => Effect::Change,
+            Self::Stack(stack) if stack.is_new => Effect::Create,
+            Self::Change { .. } | Self::ChangeTemplate { .. } | Self::Forward { .. } | Self::Stack(_) => Effect::Change,
             Self::Delete { .. }
             | Self::DeleteForward { .. }
             | Self::DeleteRule { .. }

@@ -7,6 +7,7 @@ use super::{
     plan::{Action, Effect, Object, Plan, Step},
     restore::{Backups, NewVms},
     rules,
+    stacks::{self, Stack},
 };
 use crate::{
     context::Context,
@@ -17,7 +18,10 @@ use crate::{
 };
 use futures::{FutureExt as _, future::join_all};
 use serde::Serialize;
-use std::{collections::BTreeSet, mem::discriminant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+};
 use waifud_api::{client::ClientError, exit::Exit, object::ObjectChange, vm::Vm};
 
 /// The steps of one batch. Their results are printed before the next one is sent.
@@ -89,7 +93,15 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
         _ => None,
     });
     let restored = restored.collect();
-    let mut run = Run { context, failed_kinds: BTreeSet::new(), restored, backups: None, empty: Vec::new() };
+    let mut run = Run {
+        context,
+        failed_kinds: BTreeSet::new(),
+        restored,
+        backups: None,
+        empty: Vec::new(),
+        vms: BTreeMap::new(),
+        discarded: BTreeMap::new(),
+    };
     let mut ends = Vec::new();
     let mut steps = plan.steps.into_iter().peekable();
     // It also hears a Ctrl-C that comes between two waits.
@@ -107,7 +119,7 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
 
         let most = match first.action {
             Action::Rule { .. } | Action::DeleteRule { .. } => usize::MAX,
-            Action::AddVersion { .. } | Action::Restore { .. } => 1,
+            Action::AddVersion { .. } | Action::Restore { .. } | Action::Stack(_) => 1,
             _ => AT_ONCE,
         };
         let class =
@@ -118,6 +130,9 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
     }
     let mut exits = Vec::new();
     for (outcome, mut end) in outcomes.iter_mut().zip(ends) {
+        if let Some(error) = run.discarded.remove(&outcome.object) {
+            end = Err(error);
+        }
         if let Ok(Some((vm, goal))) = end {
             end = settle(context, vm, goal)
                 .await
@@ -143,6 +158,10 @@ struct Run<'a> {
     restored: NewVms,
     empty: Vec<String>,
     backups: Option<Backups>,
+    /// The VMs that were created or changed, for the steps of their stacks.
+    vms: BTreeMap<Object, Vm>,
+    /// The new VMs that were deleted again, with the errors of their stacks.
+    discarded: BTreeMap<Object, StepError>,
 }
 
 impl Run<'_> {
@@ -197,6 +216,7 @@ impl Run<'_> {
                 };
                 all(restored.await.map_err(|failure| report_failure(context, &first.object, &failure)))
             }
+            Action::Stack(stack) => all(self.stack(&first.object, stack).await),
             _ => {
                 let one = async |Step { object, action, .. }| match action {
                     // The plan has already shown the reason.
@@ -217,7 +237,28 @@ impl Run<'_> {
         if may_replace && ends.iter().any(Result::is_err) {
             self.failed_kinds.insert(kind);
         }
+        self.vms.extend(ends.iter().flatten().flatten().map(|(vm, _)| (Object::vm(&vm.name), vm.clone())));
         ends
+    }
+
+    async fn stack(&mut self, object: &Object, stack: &Stack) -> End {
+        let (context, of_vm) = (self.context, Object::vm(&object.name));
+        let Some(vm) = self.vms.get(&of_vm).or(stack.vm.as_ref()) else {
+            let message = "its files were not sent, because the step for its VM has failed".to_owned();
+            return Err(report_failure(context, object, &Failure::Ended { exit: Exit::Failed, message, hint: None }));
+        };
+        let Err(failed) = stacks::up(context, vm, &mut stack.project.clone()).await else { return Ok(None) };
+        let is_empty = stack.is_new && failed.unchanged;
+        let error = report_failure(context, object, &failed.shown());
+        if stack.vm.is_none() {
+            self.failed_kinds.insert(of_vm.kind);
+        }
+        if is_empty {
+            let left =
+                stacks::discard(context, vm).await.err().map(|failure| report_failure(context, &of_vm, &failure));
+            self.discarded.insert(of_vm, left.unwrap_or_else(|| error.clone()));
+        }
+        Err(error)
     }
 }
 

@@ -58,6 +58,8 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
             format!("{}{}", made_of(request), place.unwrap_or_default())
         }
         Action::Change { vm, .. } => format!("on {}", vm.node),
+        Action::Stack(stack) if stack.fields.is_empty() => "its files are checked once its VM runs".to_owned(),
+        Action::Stack(_) => "its stack".to_owned(),
         Action::Forward { request, .. } => opened(request),
         Action::DeleteForward { forward, .. } => format!("{}: not in any file", opened(&forward.request())),
         Action::Surplus { .. } => "not in any file".to_owned(),
@@ -90,6 +92,10 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
 fn fields(text: &mut String, fields: &[Field], colour: bool) {
     let width = fields.iter().map(|field| field.field.chars().count()).max().unwrap_or(0);
     for field in fields {
+        if field.old.is_none() && field.new.is_none() {
+            let _ = writeln!(text, "    {}", printable(&field.field));
+            continue;
+        }
         let value = |value: &Option<String>| value.as_deref().map_or_else(|| "(none)".to_owned(), short);
         let takes = field.takes.and_then(super::compare::effect_text).map(|words| format!("  ({words})"));
         let lost = field.new.is_none() && field.field.starts_with("disks.");

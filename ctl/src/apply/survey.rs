@@ -12,9 +12,12 @@ use super::{
     prune::{self, Named},
     read::{Wanted, WantedVm},
     restore::Backups,
-    rules, templates,
+    rules,
+    stacks::{self, WantedStack},
+    templates,
 };
 use crate::{
+    app,
     context::Context,
     exit::{Failure, cause, field_errors},
     views::deleted::DeletedVm,
@@ -38,6 +41,7 @@ use waifud_api::{
     vm_change::VmUpdate,
 };
 use waifud_model::{
+    app::is_template,
     labels::{Label, Labels},
     name::{Names, TargetName, TemplateName, VmName},
     settings::is_blank,
@@ -130,7 +134,9 @@ pub(crate) async fn survey(context: &Context, mut wanted: Wanted, options: &Opti
         let awaited = document.start_after.iter().flat_map(|names| names.iter());
         named.awaited.extend(awaited.map(|name| (name.clone(), document.name.clone())));
     }
+    let wanted_stacks = wanted.vms.iter_mut().filter_map(WantedStack::take).collect();
     let coming = plan_vms(context, wanted.vms, &vms, options, &mut plan).await?;
+    stacks::plan(context, wanted_stacks, &vms, &mut plan).await;
     named
         .described
         .extend(plan.steps.iter().filter(|step| step.object.kind == "vm").map(|step| step.object.name.clone()));
@@ -160,7 +166,7 @@ pub(crate) async fn survey(context: &Context, mut wanted: Wanted, options: &Opti
     Ok(plan)
 }
 
-/// The order of execution: what VMs need, the VMs, their forwards, deletions, and what needs the VMs.
+/// The order of execution: what VMs need, the VMs, their forwards, their stacks, deletions, and what needs the VMs.
 fn stage(action: &Action, coming: &Coming) -> (u8, usize, bool) {
     match action {
         Action::Setting(setting) => {
@@ -173,6 +179,9 @@ fn stage(action: &Action, coming: &Coming) -> (u8, usize, bool) {
         // The cluster could otherwise choose an address that a later document names.
         Action::Create { wanted, .. } => (3, coming.turn(&wanted.document), wanted.document.address.is_none()),
         Action::DeleteForward { is_in_the_way: true, .. } => (4, 0, false),
+        // A stack opens no port that has a forward already. The VM that a new app replaces stays if that fails.
+        Action::Stack(_) => (5, 1, false),
+        Action::Delete { .. } => (5, 2, false),
         _ if action.effect() < Effect::Unchanged => (5, 0, false),
         _ => (8, 0, false),
     }
@@ -210,6 +219,7 @@ async fn plan_vms(
     let by_name: BTreeMap<_, _> = by_id.chain(vms.iter().map(|vm| (vm.name.to_string(), vm))).collect();
     let mut found =
         Vec::from_iter(wanted.into_iter().map(|wanted| (by_name.get(wanted.document.name.as_str()).copied(), wanted)));
+    found.iter_mut().filter(|(vm, _)| vm.is_none()).for_each(|(_, new)| stacks::name_template(&mut new.document));
     coming.add_vms(&Vec::from_iter(found.iter().filter(|(vm, _)| vm.is_none()).map(|(_, wanted)| &wanted.document)));
     let backups = match options.disks_from.as_ref().filter(|_| !coming.vms.is_empty()) {
         Some(target) => {
@@ -224,6 +234,7 @@ async fn plan_vms(
         (coming.turn(document), vm.is_none(), vm.is_none() && document.address.is_none(), document.name.clone())
     });
     let step = async |(vm, mut wanted): (Option<&Vm>, WantedVm)| match (vm, &backups) {
+        _ if let Some(refused) = stacks::refusal(&wanted.document, vm) => Ok(refused),
         (Some(vm), _) => {
             if options.exact {
                 let filled = defaults::filled(&wanted.document, vm, !options.scope.is_empty());
@@ -308,6 +319,10 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
     };
     if let Some(until) = waits.map(|template| format!("template {} is available", template.name)) {
         return later(wanted, request, &until);
+    }
+    let template = request.template.name.clone();
+    if is_template(&template) && !app::has_template(context, &template).await? {
+        return later(wanted, request, &format!("template {template} is built, which takes some minutes"));
     }
     if coming.hosts && !(is_blank(&request.node_labels) && is_blank(&request.devices)) {
         return later(wanted, request, HOSTS_CHANGED);

@@ -30,7 +30,7 @@ const MANY: usize = 100;
   waifuctl apply -f shop/ --exact -l app=shop
   waifuctl apply -f cluster/ --disks-from nas --take-over
   waifuctl export --all | waifuctl apply -f -",
-    after_help = "A file describes VMs, templates, forwards, rules, backups, alerts and all other settings:
+    after_help = "A file describes VMs, apps, templates, forwards, rules, backups, alerts and all other settings:
 
   kind: vm
   name: web-1
@@ -41,6 +41,8 @@ const MANY: usize = 100;
   labels: {app: shop}
   user_data:
     packages: [nginx]
+
+For an app, write compose: DIRECTORY in place of the template.
 
 Fields that a document leaves out are not changed; a new VM gets the defaults. All kinds and fields: waifuctl apply --schema"
 )]

@@ -24,6 +24,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use waifud_api::{
+    app::DATA_DISK,
     client::IdempotencyKey,
     exit::Exit,
     template::TemplateSelector,
@@ -59,21 +60,28 @@ fn expected(size: SizeChange, vm: &Vm) -> Option<Generation> {
 
 pub(crate) async fn resize(context: &Context, args: ResizeArgs) -> Result<(), Failure> {
     let relative = [args.memory, args.disk].into_iter().flatten().find(|size| matches!(size, SizeChange::By(_)));
-    // Absolute sizes do not need the present ones.
     let mut expect = None;
     let mut now = (ByteSize::ZERO, ByteSize::ZERO);
-    if let Some(size) = relative {
+    let mut data_disk = None;
+    if relative.is_some() || args.disk.is_some() {
         let vm = context.value(context.client.vm(&args.name).await?);
-        expect = expected(size, &vm);
+        expect = relative.and_then(|size| expected(size, &vm));
         now = (vm.memory, vm.disk);
+        // The root disk of an app is read-only.
+        data_disk =
+            vm.hardware.disks.into_iter().find(|(name, _)| vm.status.app.is_some() && name.as_str() == DATA_DISK);
     }
-    let update = VmUpdate {
+    let mut update = VmUpdate {
         cpus: args.cpus,
         memory: args.memory.map(|size| size.applied(now.0)),
         memory_max: args.memory_max.map(|OrNone(most)| most),
         disk: args.disk.map(|size| size.applied(now.1)),
         ..VmUpdate::default()
     };
+    if let Some(((name, present), size)) = data_disk.zip(args.disk) {
+        update.disk = None;
+        update.disks = [(name, Some(size.applied(present)))].into();
+    }
     let change = Change { update, expect, dry_run: args.dry_run };
     make(context, &args.name, &change, "resizing", ("is resized", "")).await?;
     if !args.dry_run && context.wait {

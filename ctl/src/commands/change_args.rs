@@ -42,7 +42,7 @@ pub(crate) struct ResizeArgs {
     /// Virtual CPUs
     #[arg(short, long, value_name = "COUNT", group = "what", value_parser = one_or_more)]
     pub(super) cpus: Option<u32>,
-    /// Size of the root disk, or how much more: +5G; disks cannot shrink
+    /// Size of the root disk or of an app's data disk, or how much more: +5G; disks cannot shrink
     #[arg(short, long, value_name = "SIZE", group = "what", value_parser = size_change)]
     pub(super) disk: Option<SizeChange>,
     /// Only show what would change

@@ -1,9 +1,8 @@
-//! `create`: creates VMs from a template, on a given node or where the cluster places them.
+//! `create`: creates VMs from a template or a container image, on a given node or where the cluster places them.
 
-pub(crate) use super::create_args::Args;
-
-use super::{reach, shared_args::FirmwareArg};
+use super::{create_args, image_args, new_app, reach, shared_args::FirmwareArg};
 use crate::{
+    app::{self, Project},
     context::Context,
     documents::Sources,
     exit::{self, Failure},
@@ -41,9 +40,47 @@ const GUEST: Duration = Duration::from_secs(180);
 /// How long to measure before estimating the rest: the first blocks come from memory, or wait for a connection.
 const STEADY: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure> {
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+#[command(mut_args = image_args::image_or_template, before_help = "Examples:
+  waifuctl create -t debian-12 -n web-1 -c 2 -m 4G --ssh-key ~/.ssh/id_ed25519.pub
+  waifuctl create -t debian-12 -n site -u nginx.yaml --forward 8080:80
+  waifuctl create -n wiki --image ghcr.io/x/y:2 -v data:/data -p 8080:80
+  waifuctl create -t debian-12 -n web -u cloud-config.yaml --count 3
+  waifuctl create -t debian-12 --ssh-key ~/.ssh/id_ed25519.pub --wait cloud-init --timeout 15m
+  waifuctl create -t debian-12 -n gw -u - --network-config net.yaml --imds v2 < cloud-config.yaml
+  waifuctl create -t debian-installer -n desk -m 2G -d 20G
+  waifuctl create -t win11 -n office --os windows --unattend autounattend.xml
+  waifuctl create -t debian-12 -m 64G --dry-run")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    pub(crate) vm: create_args::Args,
+    #[command(flatten)]
+    container: image_args::Container,
+}
+
+/// `limit` is the value of `--timeout`.
+pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) -> Result<(), Failure> {
     // Fails before anything is created if the result could not be printed.
     context.out.check::<Vm>()?;
+    match args.container.project()? {
+        Some(mut project) => {
+            project.up.within = new_app::within(limit);
+            from_image(context, args.vm, project).await
+        }
+        None => from_template(context, args.vm).await,
+    }
+}
+
+async fn from_image(context: &Context, args: create_args::Args, project: Project) -> Result<(), Failure> {
+    let vm = match existing(context, args.name.as_ref().filter(|_| args.if_not_exists)).await? {
+        Some(vm) => Some(vm),
+        None => new_app::create(context, args, project).await?,
+    };
+    show(context, &context.out, vm.as_slice())
+}
+
+async fn from_template(context: &Context, mut args: create_args::Args) -> Result<(), Failure> {
     let (dry_run, until, if_not_exists) = (args.dry_run, args.wait, args.if_not_exists);
     let default_keys = args.use_default_keys(&context.settings.defaults)?;
     let options = SshOptions::with_key(args.ssh_key.first().map(PathBuf::as_path));
@@ -66,6 +103,9 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure
     }
     if dry_run {
         return dry(context, &requests, stated, &sources).await;
+    }
+    if let Some(request) = requests.first().filter(|request| waifud_model::app::is_template(&request.template.name)) {
+        app::ensure_template(context, &request.template.name).await?;
     }
     let (mut made, mut ends) = (Vec::new(), Vec::new());
     for request in &requests {

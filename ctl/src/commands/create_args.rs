@@ -17,19 +17,21 @@ use crate::{
 use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf};
 use waifud_api::{
     exit::Exit,
+    session::Session,
     template::TemplateSelector,
     vm::{StatedDefaults, VmCreate},
     vm_change::VmUpdate,
 };
 use waifud_model::{
+    app,
     cloud_init::CloudInit,
     expiry::Life,
     failover::FailoverPolicy,
     firewall::Outside,
     forward::Ports,
     hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
-    labels::Label,
-    name::{DiskName, NameError, NodeName, PoolName, VmName},
+    labels::{Label, Labels},
+    name::{DiskName, NameError, NodeName, PoolName, TemplateName, VmName},
     set_plain,
     size::ByteSize,
     vm_setting_names,
@@ -43,32 +45,23 @@ const STATES: [(Goal, &str); 4] = [
 ];
 
 #[derive(Debug, clap::Args)]
-#[command(before_help = "Examples:
-  waifuctl create -t debian-12 -n web-1 -c 2 -m 4G --ssh-key ~/.ssh/id_ed25519.pub
-  waifuctl create -t debian-12 -n site -u nginx.yaml --forward 8080:80
-  waifuctl create -t debian-12 -n web -u cloud-config.yaml --count 3
-  waifuctl create -t debian-12 --ssh-key ~/.ssh/id_ed25519.pub --wait cloud-init --timeout 15m
-  waifuctl create -t debian-12 -n gw -u - --network-config net.yaml --imds v2 < cloud-config.yaml
-  waifuctl create -t debian-installer -n desk -m 2G -d 20G
-  waifuctl create -t win11 -n office --os windows --unattend autounattend.xml
-  waifuctl create -t debian-12 -m 64G --dry-run")]
 #[command(group(clap::ArgGroup::new("what").multiple(true)))]
 pub(crate) struct Args {
     /// Template for the root disk, or one of its versions (NAME@VERSION). With an ISO, the disk is empty and the installer starts
     #[arg(short, long, value_name = "TEMPLATE[@VERSION]", add = complete::templates())]
-    template: TemplateSelector,
+    pub(super) template: Option<TemplateSelector>,
     /// Name of the VM [default: a generated name]
     #[arg(short, long)]
-    name: Option<VmName>,
+    pub(super) name: Option<VmName>,
     #[arg(value_name = "NAME", conflicts_with = "name", hide = true)]
-    first_word: Option<VmName>,
+    pub(super) first_word: Option<VmName>,
     /// Memory: 512M, 4G [default: 512M, or what its system needs]
     #[arg(short, long, value_name = "SIZE", value_parser = size)]
     memory: Option<ByteSize>,
     /// Virtual CPUs [default: 1, or what its system needs]
     #[arg(short, long, value_name = "COUNT", value_parser = one_or_more)]
     cpus: Option<u32>,
-    /// Size of the root disk [default: 10G, or what its template or its system needs]
+    /// Size of the root disk, or of an app's data disk [default: 10G, or what its template or its system needs]
     #[arg(short, long, value_name = "SIZE", value_parser = size)]
     disk: Option<ByteSize>,
     /// Node to place the VM on [default: the cluster chooses]
@@ -231,6 +224,27 @@ impl Args {
         .without_others()
     }
 
+    /// The request for the VM of an app.
+    pub(super) fn app_request(self) -> Result<VmCreate, Failure> {
+        let has_documents = self.user_data.is_some() || self.unattend.is_some() || self.network_config.is_some();
+        for (is_given, why) in [
+            (self.count > 1, "--count: create each app by itself"),
+            (self.no_start, "--no-start: only a running VM can take its files"),
+            (self.wait.is_some(), "--wait WHAT: the command waits until its stack is healthy"),
+            (has_documents, "cloud-init documents: its system has no cloud-init"),
+            (self.cd.is_some() || self.drivers_cd.is_some(), "a CD: its system is complete"),
+            (
+                self.template.as_ref().is_some_and(|template| !app::is_template(&template.name)),
+                "this template: leave out -t",
+            ),
+        ] {
+            if is_given {
+                return Err(Failure::Usage(format!("an app cannot have {why}")));
+            }
+        }
+        Ok(self.requests()?.0.swap_remove(0))
+    }
+
     /// Reads all files and returns the requests, and which document came from which file.
     pub(super) fn requests(self) -> Result<(Vec<VmCreate>, Sources), Failure> {
         if self.address.is_some() && self.count > 1 {
@@ -241,7 +255,15 @@ impl Args {
             return Err(Failure::Usage(format!("several VMs share a port by their labels; {how}")));
         }
         let labels = labels(self.label)?;
-        let disks: BTreeMap<_, _> = self.add_disk.into_iter().map(|NewDisk(name, size)| (name, size)).collect();
+        let mut disks: BTreeMap<_, _> = self.add_disk.into_iter().map(|NewDisk(name, size)| (name, size)).collect();
+        let invalid = |error: NameError| Failure::Usage(error.to_string());
+        // The commands require a template, unless they make an app.
+        let template =
+            self.template.map_or_else(|| TemplateName::new(app::TEMPLATE).map(Into::into), Ok).map_err(invalid)?;
+        let mut disk = self.disk;
+        if let Some(size) = disk.take_if(|_| app::is_template(&template.name)) {
+            disks.insert(DiskName::new(app::DATA_DISK).map_err(invalid)?, size);
+        }
         let mut sources = Sources::default();
         let mut document = |field, path: Option<PathBuf>| path.map(|path| sources.read(field, &path)).transpose();
         let ((bridges, vlans), is_unattended) = (hardware_args::split(self.bridge), self.unattend.is_some());
@@ -249,7 +271,7 @@ impl Args {
             name: self.name.or(self.first_word),
             cpus: self.cpus.unwrap_or(VmCreate::default_cpus()),
             memory: self.memory.unwrap_or(VmCreate::default_memory()),
-            disk: self.disk,
+            disk,
             node: self.node,
             node_labels: required_labels(&self.node_label)?,
             spread: self.spread.unwrap_or_default(),
@@ -281,12 +303,10 @@ impl Args {
             also_reaches: self.also_reaches.unwrap_or_default(),
             expires: self.expires,
             vlans,
-            drivers_cd: self
-                .drivers_cd
-                .map(|cd| cd.0.unwrap_or_else(|| waifud_model::name::TemplateName::none().into())),
+            drivers_cd: self.drivers_cd.map(|cd| cd.0.unwrap_or_else(|| TemplateName::none().into())),
             secure_boot: self.firmware == Some(FirmwareArg::Secure),
             start: !self.no_start,
-            ..VmCreate::from_template(self.template)
+            ..VmCreate::from_template(template)
         };
         let given = VmUpdate::from(self.hardware);
         vm_setting_names! { (set_plain) { given, request } all }
@@ -300,6 +320,15 @@ impl Args {
         let requests = (1..=self.count).map(|number| numbered(&request, number, self.count)).collect::<Result<_, _>>();
         Ok((requests?, sources))
     }
+}
+
+/// Adds the labels of the token's scope. Unless the user has chosen what the VM reaches, that yields to the token's limit.
+pub(super) fn in_scope(session: &Session, request: VmCreate, chooses_outside: bool) -> Result<VmCreate, Failure> {
+    let labels =
+        session.scope.iter().chain(request.labels.iter()).map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let labels = Labels::try_from(BTreeMap::from_iter(labels)).map_err(|error| Failure::Usage(error.to_string()))?;
+    let outside = if chooses_outside || session.reaches_scope { request.outside } else { session.outside };
+    Ok(VmCreate { labels, outside, ..request })
 }
 
 fn numbered(request: &VmCreate, number: u32, count: u32) -> Result<VmCreate, Failure> {
@@ -394,7 +423,6 @@ mod tests {
     #[test]
     fn invalid_arguments_are_usage_errors() {
         for bad in [
-            "create",
             "create -t a -n ../x",
             "create -t a -c 0",
             "create -t a -m lots",

@@ -1,6 +1,7 @@
 //! `export`: prints the cluster, or a part of it, as files for `apply`.
 
 mod files;
+mod stack;
 
 use super::selection::{VmWord, with_labels};
 use crate::{
@@ -56,7 +57,7 @@ pub(crate) struct Args {
     /// Everything that you may change, except tokens and uploaded templates; also the addresses of the VMs
     #[arg(long)]
     all: bool,
-    /// Include user-data and network-config, which may contain secrets; needs the role operator
+    /// Include user-data, network-config and the files of apps, which may contain secrets; needs the role operator
     #[arg(long)]
     with_user_data: bool,
     /// Print TOML instead of YAML
@@ -129,6 +130,13 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         let hidden = has_documents && cloud_init.is_none();
         let mut document = export::vm(vm, cloud_init, &templates, level);
         (document.expires, document.backup) = (expiry::life_of(vm), renamed.get(&vm.id).copied());
+        if args.with_user_data {
+            document.compose = stack::describe(context, vm, &forwards).await?;
+        }
+        // Each cluster builds its own versions, and an update may change an app's.
+        if vm.status.app.is_some() {
+            document.template.version = None;
+        }
         if args.all {
             // The cluster does not record whether a person has chosen it, and others may have noted it in any case.
             document.address = Some(vm.ip);
@@ -150,6 +158,10 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     if hidden > 0 {
         let guests = if hidden == 1 { "one VM".to_owned() } else { format!("{hidden} VMs") };
         context.hint(&format!("the cloud-init data of {guests} may contain secrets; to include it: --with-user-data"));
+    }
+    let apps = Vec::from_iter(vms.iter().filter(|vm| vm.status.app.is_some()).map(|vm| vm.name.as_str())).join(", ");
+    if !args.with_user_data && !apps.is_empty() {
+        context.hint(&format!("the Compose files of {apps} may contain secrets; to include them: --with-user-data"));
     }
     documents.extend(described.into_iter().map(|(document, _)| document));
     documents.extend(forwards.into_iter().map(Document::Forward));

@@ -5,6 +5,7 @@ use crate::typed::size;
 use std::str::FromStr;
 use waifud_api::{vm::StatedDefaults, vm_change::VmUpdate};
 use waifud_model::{
+    app::UpdateTimes,
     hardware::{CardVlans, CpuFeatures, GuestOs, TimeZone, Vlans},
     name::{BridgeName, DeviceName, Names, VmName},
     size::OptionalSize,
@@ -68,6 +69,12 @@ pub(crate) struct HardwareArgs {
     /// VMs that must be up before it starts, for at most five minutes; list all, or '' for none
     #[arg(long, value_name = "VM,…", group = "what")]
     start_after: Vec<Names<VmName>>,
+    /// When an app takes newer images, in the cluster's time zone: 04:00, 'sun 04:00'
+    #[arg(long, value_name = "TIMES|off", group = "what")]
+    update_at: Option<UpdateTimes>,
+    /// Whether those updates also take the newest kernel and Docker
+    #[arg(long, value_name = "yes|no", group = "what", value_parser = yes_or_no, num_args = 0..=1, default_missing_value = "yes")]
+    update_system: Option<bool>,
 }
 
 impl HardwareArgs {
@@ -106,6 +113,8 @@ impl From<HardwareArgs> for VmUpdate {
             backup_without,
             further_addresses,
             start_after,
+            update_at,
+            update_system,
         } = args;
         let (devices, start_after) = (joined(&device), joined(&start_after));
         Self {
@@ -127,6 +136,8 @@ impl From<HardwareArgs> for VmUpdate {
             backup_without: joined(&backup_without),
             further_addresses: joined(&further_addresses),
             start_after,
+            update_at,
+            update_system,
             ..Self::default()
         }
     }

@@ -3,9 +3,11 @@
 
 use super::{
     create_args,
+    image_args::{self, Variables},
     in_guest::{self, RemoteFile},
 };
 use crate::{
+    app::{self, Logins},
     context::Context,
     documents::is_stdin,
     exit::{self, Failure},
@@ -16,7 +18,6 @@ use crate::{
 use clap::Arg;
 use std::{
     cell::Cell,
-    collections::BTreeMap,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -25,7 +26,8 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use waifud_api::{
-    agent::ExecRequest,
+    agent::{Base64, ExecRequest},
+    app::PROGRAM,
     client::{ClientError, IdempotencyKey},
     exit::Exit,
     session::Session,
@@ -33,7 +35,7 @@ use waifud_api::{
     vm::{Vm, VmCreate},
     vm_change::VmUpdate,
 };
-use waifud_model::{expiry::Life, firewall::Outside, labels::Labels, level::FIFTH};
+use waifud_model::{expiry::Life, firewall::Outside, level::FIFTH};
 
 /// What the default expiry leaves for the command without `--timeout`, and for the copies.
 const COMMAND: Duration = Duration::from_hours(1);
@@ -49,7 +51,7 @@ const EXTEND_MARGIN: Duration = Duration::from_secs(10);
 /// The options of `create` that make sense here, and those of this command.
 const OPTIONS: &str = "template name memory cpus disk node node_label user_data unchecked ssh_key label description \
                        cpu_model add_disk pool nested device disk_rate disk_iops net_rate forward \
-                       copy_in copy_out boot_timeout no_stdin command";
+                       image env env_file insecure_registry copy_in copy_out boot_timeout no_stdin command";
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -57,6 +59,7 @@ const OPTIONS: &str = "template name memory cpus disk node node_label user_data 
     mut_args = adapt,
     before_help = "Examples:
   waifuctl run -t debian-13 --outside internet -- uname -a
+  waifuctl run --image rust:1 -e RUST_LOG=debug -- cargo --version
   waifuctl run -t builder -c 4 -m 8G --timeout 30m -- sh < build.sh
   waifuctl run -t builder --copy-in build.sh:/root/ --copy-out /root/app.deb:. -- sh /root/build.sh",
     after_help = "The guest agent runs the command as for waifuctl exec: as root, without a shell and without a \
@@ -67,6 +70,11 @@ const OPTIONS: &str = "template name memory cpus disk node node_label user_data 
 pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) create: create_args::Args,
+    /// Container image to run the command in. The container sees the VM's /root, for the files to copy
+    #[arg(long)]
+    image: Option<String>,
+    #[command(flatten)]
+    variables: Variables,
     /// File to copy into the guest before the command; may be given several times
     #[arg(long, value_name = "LOCAL:GUEST", value_parser = copy_in)]
     copy_in: Vec<Copy>,
@@ -80,7 +88,7 @@ pub(crate) struct Args {
     #[arg(long)]
     no_stdin: bool,
     /// Command and its arguments, after --
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(last = true, required_unless_present = "image", value_name = "COMMAND")]
     command: Vec<String>,
 }
 
@@ -90,8 +98,8 @@ fn adapt(arg: Arg) -> Arg {
         "expires" => arg.help(
             "When it is deleted at the latest [default: --boot-timeout + --timeout (or 1h) + 10m, renewed while the job runs, within the token's limit]",
         ),
-        id if OPTIONS.split(' ').any(|known| known == id) => arg,
-        _ => arg.hide(true).conflicts_with("command"),
+        id if OPTIONS.split(' ').any(|known| known == id) => image_args::image_or_template(arg),
+        _ => arg.hide(true).conflicts_with_all(["command", "image"]),
     }
 }
 
@@ -169,15 +177,21 @@ impl Signals {
 
 /// `limit` is the value of `--timeout`, as for `exec`.
 pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) -> Result<(), Failure> {
-    let Args { create: wanted, copy_in, copy_out, boot_timeout, no_stdin, command } = args;
+    let Args { create: wanted, image, variables, copy_in, copy_out, boot_timeout, no_stdin, command } = args;
     // clap does not require it beside an argument that conflicts with it.
-    if command.is_empty() {
+    if command.is_empty() && image.is_none() {
         return Err(Failure::Usage("the command comes after --: waifuctl run -t TEMPLATE -- COMMAND".to_owned()));
     }
     check_paths(&copy_in, &copy_out)?;
     let (stated, chooses_outside) = (wanted.stated(), wanted.outside.is_some());
     let (mut requests, sources) = wanted.requests()?;
     let Some(request) = requests.pop() else { return Ok(()) };
+    let is_app = waifud_model::app::is_template(&request.template.name);
+    let (logins, command) = match image {
+        Some(_) if !is_app => return Err(Failure::Usage("--image needs no template; leave out -t".to_owned())),
+        Some(image) => in_container(image, variables, command)?,
+        None => (None, command),
+    };
     let stdin = in_guest::input(context, no_stdin, ["--no-stdin", "--copy-in"]).await?;
     let life = boot_timeout.saturating_add(limit.unwrap_or(COMMAND)).saturating_add(COPIES);
     let life = u32::try_from(life.as_secs()).map_err(|_| Failure::Usage("the timeouts are too long".to_owned()))?;
@@ -187,6 +201,10 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
         (context.value(session), VmCreate { job: cluster.value.feature_level >= FIFTH, ..request });
     let max_life = session.max_life;
     let request = in_scope(context, session, request, Life::Seconds(life), chooses_outside)?;
+
+    if is_app {
+        app::ensure_template(context, &request.template.name).await?;
+    }
 
     // The request for the VM is never cancelled, because only its answer has the id to delete.
     let mut signals = Signals::catch()?;
@@ -206,6 +224,12 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
         boot(context, &vm, boot_timeout).await?;
         for copy in &copy_in {
             in_guest::push(context, &copy.local, copy.remote(&vm), None).await?;
+        }
+        if let Some(logins) = &logins {
+            let code = in_guest::execute(context, &vm.name, logins, Some(boot_timeout)).await.map_err(without_hint)?;
+            if code != 0 {
+                return Ok(code);
+            }
         }
         let ended = in_guest::execute(context, &vm.name, &ExecRequest { command, stdin }, limit).await;
         let mut code = ended.unwrap_or_else(|failure| report(context, without_hint(failure)));
@@ -248,6 +272,23 @@ pub(crate) async fn run(context: &Context, args: Args, limit: Option<Duration>) 
     }
     delete(context, &vm, &mut signals).await;
     in_guest::exit_with(code)
+}
+
+/// The request that gives the guest the login for the image's registry, if it needs one; and the command that runs the container.
+fn in_container(
+    image: String,
+    variables: Variables,
+    command: Vec<String>,
+) -> Result<(Option<ExecRequest>, Vec<String>), Failure> {
+    let environment = app::environment();
+    let options = variables.for_container(&environment)?.into_iter().flat_map(|variable| ["-e".to_owned(), variable]);
+    let registries = Logins::new(&environment, variables.insecure_registry).for_images(std::slice::from_ref(&image))?;
+    let logins = (!registries.is_empty()).then(|| ExecRequest {
+        command: vec![PROGRAM.to_owned(), "registries".to_owned()],
+        stdin: Some(Base64(serde_json::json!(registries).to_string().into_bytes())),
+    });
+    let start = [PROGRAM.to_owned(), "run".to_owned(), image];
+    Ok((logins, start.into_iter().chain(options).chain(["--".to_owned()]).chain(command).collect()))
 }
 
 fn seconds(count: u32) -> Duration {
@@ -309,19 +350,18 @@ fn without_hint(mut failure: Failure) -> Failure {
 /// Adds the labels of the token's scope. What the user has not chosen yields to its limits.
 fn in_scope(
     context: &Context,
-    Session { scope, outside, reaches_scope, max_life, .. }: Session,
+    session: Session,
     request: VmCreate,
     life: Life,
     chooses_outside: bool,
 ) -> Result<VmCreate, Failure> {
-    let labels = scope.iter().chain(request.labels.iter()).map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let labels = Labels::try_from(BTreeMap::from_iter(labels)).map_err(|error| Failure::Usage(error.to_string()))?;
-    let outside = if chooses_outside || reaches_scope { request.outside } else { outside };
+    let request = create_args::in_scope(&session, request, chooses_outside)?;
+    let max_life = session.max_life;
     if let Some(most) = max_life.filter(|most| request.expires.is_none() && *most < life) {
         context.hint(&format!("the token lets the VM live for at most {most}"));
     }
     let expires = request.expires.or(Some(life.min(max_life.unwrap_or(life))));
-    Ok(VmCreate { labels, outside, expires, autostart: false, ..request })
+    Ok(VmCreate { expires, autostart: false, ..request })
 }
 
 /// Waits until the guest can run the command.

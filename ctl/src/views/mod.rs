@@ -1,6 +1,7 @@
 //! The API types as table rows and details: their columns, and the format of their values. Pure.
 
 pub(crate) mod address;
+pub(crate) mod app;
 pub(crate) mod backup;
 pub(crate) mod catalog;
 pub(crate) mod change;

@@ -131,6 +131,14 @@ fn status(vm: &Vm, style: &Style) -> Cell {
         .as_ref()
         .map(migration::short)
         .or(waits.then(|| format!("starts after {}", vm.start_after)));
+    let stays =
+        state == VmState::Running && vm.desired == Desired::Running && vm.phase == Phase::Live && moving.is_none();
+    if style.human
+        && stays
+        && let Some((trouble, tone)) = vm.status.app.as_ref().and_then(super::app::trouble)
+    {
+        return Cell { text: format!("{state} ({trouble})"), tone };
+    }
     match moving.as_deref().or(on_its_way) {
         Some("deleting") if !style.human => Cell { text: VmState::Deleting.to_string(), tone: Tone::Warn },
         Some(what) if style.human => Cell { text: format!("{state} ({what})"), tone: Tone::Warn },
@@ -184,6 +192,8 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with("name", &vm.name)
         .with("status", status(vm, style).text)
         .with_some("since", vm.status.since.map(|at| ago(style.since(Some(at)))))
+        .with_some("app", vm.status.app.as_ref().map(|app| app.state))
+        .with_each("problems", vm.status.app.iter().flat_map(|app| &app.problems))
         .with_some("error", error)
         .with_some("in vain for", last_error.and_then(|error| error.at).map(|at| style.since(Some(at))))
         .with_some("next try", last_error.and_then(|error| error.next_try).map(|at| style.until(at)))
@@ -290,6 +300,7 @@ fn others(vm: &Vm) -> impl Iterator<Item = (String, String)> {
         "failover" => !vm.failover.is_manual(),
         "outside" => !vm.outside.is_all(),
         "passive" => vm.passive,
+        "update_system" => vm.update_system,
         _ => !text.is_empty(),
     };
     let defaults = waifud_api::vm::Hardware::default().settings();

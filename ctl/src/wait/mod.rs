@@ -23,7 +23,7 @@ mod verdict;
 pub(crate) use cloud_init::{agent_answers, finished as cloud_init_result};
 pub(crate) use exit_codes::{ended, together};
 pub(crate) use goal::Goal;
-pub(crate) use interrupt::{interrupt, may_begin};
+pub(crate) use interrupt::{interrupt, is_interrupted, may_begin};
 pub(crate) use over_ssh::{TimeLimit, cloud_init_done, inside};
 pub(crate) use task::{PROGRESS_AGAIN, with_progress};
 

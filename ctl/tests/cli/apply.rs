@@ -329,7 +329,8 @@ async fn documentation_examples_apply() {
     for (name, text) in all {
         let cluster = Cluster::default();
         cluster.kept().nodes = ["n1", "n2"].map(|name| (name.to_owned(), node(name, &json!({})))).into();
-        let beside = [("db.yaml", "#cloud-config\n"), ("me.pub", KEY), ("tiny.qcow2", "x")];
+        let beside =
+            [("db.yaml", "#cloud-config\n"), ("me.pub", KEY), ("tiny.qcow2", "x"), ("compose.yaml", "services: {}")];
         let files = Files::of(&[&[(name, &*text)][..], &beside].concat());
         let file = files.0.path().join(name);
         let fake = cluster.serve();

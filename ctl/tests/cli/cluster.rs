@@ -67,6 +67,7 @@ impl Kept {
         let reply = match (&head.method, path.as_slice()) {
             (&Method::GET, ["cluster"]) => return crate::contexts::status(0),
             (&Method::GET, ["templates"]) => json!(self.templates),
+            (&Method::GET, ["templates", "apps"]) => return refuse(ProblemCode::NoSuchTemplate),
             (&Method::POST, ["templates", name, "versions"]) => {
                 let sha256 = query.split_once("sha256=").unwrap().1;
                 let version = version(name, sha256, None);

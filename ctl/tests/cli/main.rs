@@ -4,6 +4,7 @@
 
 mod apply;
 mod cluster;
+mod compose;
 mod contexts;
 mod doctor;
 mod edit;
@@ -20,6 +21,7 @@ mod run;
 mod schema;
 mod scripts;
 mod selection;
+mod stacks;
 mod terminal;
 mod tokens;
 mod trials;

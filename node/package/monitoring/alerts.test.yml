@@ -95,6 +95,7 @@ tests:
       - { series: 'waifud_pool_health{instance="n1:7443",node="n1",pool="fast",health="full"}', values: 1x120 }
       - { series: 'waifud_vm_disk_in_danger{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_disk_upkeep_failed{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
+      - { series: 'waifud_vm_app_unhealthy{instance="n1:7443",node="n1",vm="shop"}', values: 1x120 }
       - { series: 'waifud_vm_safety_short{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-1"}', values: 6000x120 }
       - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-2"}', values: 60x120 }
@@ -104,6 +105,7 @@ tests:
       - expr: sort(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 119m
         exp_samples:
+          - { labels: '{alertname="WaifudAppUnhealthy"}', value: 1 }
           - { labels: '{alertname="WaifudCertificateExpires"}', value: 1 }
           - { labels: '{alertname="WaifudDiskAlmostFull"}', value: 1 }
           - { labels: '{alertname="WaifudDiskInDanger"}', value: 1 }

@@ -88,6 +88,15 @@ groups:
           description: >-
             If files cannot be merged, the VM's snapshots and backups fail later too. waifuctl doctor shows the cause.
 
+      - alert: WaifudAppUnhealthy
+        expr: waifud_vm_app_unhealthy == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: App {{ $labels.vm }} has a problem
+          description: A service is unhealthy, its data disk is filling up, or its update has failed. waifuctl compose ps shows which.
+
       - alert: WaifudSafetyShort
         expr: waifud_vm_safety_short == 1
         # Two minutes more than waifuctl cluster set --heal-after.

@@ -300,6 +300,7 @@ impl LocalNode {
         until_stop(Box::pin(waifud_control::expiry::maintain(app.control.clone(), layout.cluster().root().to_owned())));
         if !layout.cluster().drill().exists() {
             until_stop(Box::pin(waifud_control::boot_tests::maintain(app.control.clone(), app.clone())));
+            until_stop(Box::pin(waifud_web::maintain_apps(app.clone())));
             until_stop(Box::pin(waifud_control::alerts::maintain(app.control.clone(), self.vms.outbox.clone())));
             until_stop(Box::pin(self.vms.outbox.clone().deliver(consensus.clone(), periodic.clone())));
             until_stop(Box::pin(notify::maintain_heartbeat(consensus.clone(), periodic.clone())));

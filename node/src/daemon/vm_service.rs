@@ -220,6 +220,7 @@ impl VmService {
             uploads: Arc::default(),
             sign_ins: Arc::default(),
             scoped_backup: Arc::default(),
+            apps: Arc::default(),
         })
     }
 

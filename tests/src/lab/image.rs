@@ -39,7 +39,12 @@ pub fn debian_13_image() -> Result<PathBuf> {
     built("debian-image.sh", &["--13"])
 }
 
-fn built(script: &str, arguments: &[&str]) -> Result<PathBuf> {
+/// The path of the template `apps`, which is built first if necessary: see `tests/lab/apps-image.sh`.
+pub fn apps_image() -> Result<PathBuf> {
+    built("apps-image.sh", &[])
+}
+
+pub(super) fn built(script: &str, arguments: &[&str]) -> Result<PathBuf> {
     let path = checked(Command::new(format!("{}/lab/{script}", env!("CARGO_MANIFEST_DIR"))).args(arguments))?;
     Ok(PathBuf::from(path.trim()))
 }

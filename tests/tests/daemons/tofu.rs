@@ -407,6 +407,50 @@ async fn template_name_means_the_configured_image() -> Result<()> {
     tofu.refused("plan", "give either sha256 or sha512")
 }
 
+const APP: &str = r#"
+resource "waifud_template" "apps" {
+  name = "apps"
+  file = "disk.qcow2"
+}
+resource "waifud_vm" "shop" {
+  name          = "shop"
+  template      = waifud_template.apps.name
+  memory        = "64M"
+  disks         = { logs = "8M" }
+  running       = false
+  update_at     = "Sun 04:00"
+  update_system = true
+}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs OpenTofu: tests/lab/contract.sh tofu"]
+async fn app_keeps_its_data_disk_and_follows_its_settings() -> Result<()> {
+    let cluster = three_with_template().await?;
+    let tofu = Tofu::new(&cluster, &[1])?;
+    disk_image(tofu.path())?;
+    tofu.write(APP)?;
+    tofu.apply("2 added")?;
+    let shop = vm(&cluster, "shop").await?;
+    assert!(shop.update_at.0.is_some() && shop.update_system && shop.hardware.disks.len() == 2);
+
+    let without_settings = APP.lines().filter(|line| !line.contains("update_"));
+    let bare = Vec::from_iter(without_settings).join("\n").replace("logs = \"8M\"", "");
+    tofu.write(&bare)?;
+    assert!(!tofu.apply("1 changed")?.contains("deletes the disk data"));
+    let shop = vm(&cluster, "shop").await?;
+    assert!(shop.update_at.0.is_none() && !shop.update_system);
+    assert_eq!(Vec::from_iter(shop.hardware.disks.keys().map(ToString::to_string)), ["data"]);
+
+    let stack =
+        "resource \"waifud_app\" \"shop\" {\nguest = waifud_vm.shop.id\nfiles = { \"compose.yaml\" = \"hunter2\" }\n}";
+    tofu.write(&format!("{bare}\n{stack}"))?;
+    assert!(!tofu.run("plan")?.contains("hunter2"));
+    tofu.refused("apply -auto-approve", "does not run, so its stack cannot be changed")?;
+    tofu.run("import waifud_app.shop shop")?;
+    tofu.run("destroy -auto-approve").map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement: tests/lab/contract.sh tofu_speed"]
 #[expect(clippy::print_stdout, reason = "it reports the times")]

@@ -4,6 +4,7 @@
 //! Starting such a cluster takes seconds, so each test takes one cluster through many steps.
 
 mod agent;
+mod apps;
 mod backup_files;
 mod backups;
 mod boot_tests;

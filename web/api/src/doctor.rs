@@ -117,6 +117,8 @@ pub enum Check {
     Api,
     /// Can waifud change the guests' AppArmor rules?
     Apparmor,
+    /// Are the apps healthy, and their systems recent?
+    Apps,
     /// Does everything have a recent, verified backup?
     BackupCoverage,
     /// Do backups finish within their interval?
@@ -212,6 +214,7 @@ impl fmt::Display for Check {
             Self::Redis => "redis",
             Self::Api => "api",
             Self::Apparmor => "AppArmor",
+            Self::Apps => "apps",
             Self::BackupCoverage => "backup coverage",
             Self::BackupSchedules => "backup schedules",
             Self::Backups => "backups",

@@ -5,9 +5,11 @@
 //! complete desired value, and `null` or an empty value removes it. Nothing here opens the files that a document
 //! names, compares documents, or accesses the cluster.
 
+mod compose;
 mod describe;
 mod json_schema;
 
+pub use compose::ComposeDocument;
 pub use describe::describe_vm;
 pub(crate) use json_schema::Inline;
 pub use json_schema::{json_schema, object_schema};
@@ -74,7 +76,7 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>, format = Ipv4)]
             pub address: Option<Ipv4Addr>,
-                        /// The id of one of its backups. `apply --disks-from` needs it if the VM was renamed after the newest one.
+            /// The id of one of its backups. `apply --disks-from` needs it if the VM was renamed after the newest one.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub backup: Option<Sha256>,
@@ -168,6 +170,9 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<schema::Imds>)]
             pub imds: Option<Imds>,
+            /// The stack that it runs as an app; a text is its `path`. With this, the default template is `apps`.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub compose: Option<ComposeDocument>,
         }
     }
 }
@@ -213,6 +218,7 @@ impl VmDocument {
                 network_config_file: None,
                 datasource: None,
                 imds: None,
+                compose: None,
             } none all
         }
     }

@@ -9,6 +9,7 @@
 //! their text forms, and pure functions on them.
 
 pub mod agent;
+pub mod app;
 pub mod backup;
 pub mod batch;
 pub mod ca;

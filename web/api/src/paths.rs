@@ -59,6 +59,9 @@ pub const VM_LOGS: &str = "/api/v1/vms/{name}/logs";
 /// `POST` takes an [`ExecRequest`](crate::agent::ExecRequest) and gives a stream of
 /// [`ExecOutput`](crate::agent::ExecOutput)s, to operators.
 pub const VM_EXEC: &str = "/api/v1/vms/{name}/exec";
+/// `GET` gives an [`App`](crate::app::App). `POST` takes an [`AppRequest`](crate::app::AppRequest) and gives a stream of
+/// [`AppLine`](crate::app::AppLine)s, to operators.
+pub const VM_APP: &str = "/api/v1/vms/{name}/app";
 /// `POST` (204) records that the caller opens a shell over SSH.
 pub const VM_SHELL: &str = "/api/v1/vms/{name}/shell";
 /// `GET` gives a file in the guest, `PUT` replaces it (query [`FileQuery`](crate::agent::FileQuery)), for operators.

@@ -399,6 +399,7 @@ fn event_json_is_stable() {
         met: vec![SeenBy::Arp],
         unseen: false,
         cloud_init_done: false,
+        app: None,
         silent: Some(Silent { since: Some(at(9)) }),
         last_error: Some(LastError {
             message: "no space left".to_owned(),

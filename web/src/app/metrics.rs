@@ -121,6 +121,7 @@ pub(crate) struct Gauges {
     pub(crate) in_danger: Vec<String>,
     /// Those that lack the replica or the failover that they should have.
     pub(crate) short: Vec<String>,
+    pub(crate) sick_apps: Vec<String>,
     /// The backups of the cluster's state and of this node's VMs.
     pub(crate) backups: Vec<BackupStatus>,
     /// The replicas of this node's VMs, and those on this node, by the names of their VMs.
@@ -293,6 +294,8 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     now.register("vm_disk_in_danger", help, by_vm(&gauges.in_danger));
     let help = "1 for each VM of this node that lacks the replica or the failover that it should have";
     now.register("vm_safety_short", help, by_vm(&gauges.short));
+    let help = "1 for each app of this node with an unhealthy service, a filling data disk or a failed update";
+    now.register("vm_app_unhealthy", help, by_vm(&gauges.sick_apps));
     register_host(&mut now, &gauges.host);
     register_periodic(&mut now, &gauges.periodic);
     if !gauges.guests.is_empty() {

@@ -3,6 +3,7 @@
 //! [`App`] exists because axum's state is a single value. Prefer to pass the two or three fields that an operation
 //! needs.
 
+mod apps;
 pub(crate) mod digest;
 pub(crate) mod exposition;
 pub(crate) mod metrics;
@@ -55,6 +56,7 @@ pub struct Parts {
     /// The VMs that this node has placed, and the cluster has not recorded yet.
     pub placing: Arc<placing::Placing>,
     pub digests: Arc<DigestCache>,
+    pub apps: Arc<apps::Apps>,
     pub uploads: Arc<uploads::Uploads>,
     pub sign_ins: Arc<sign_ins::SignIns>,
     /// Held while a token with a scope makes a backup, so that simultaneous requests cannot exceed its limit.

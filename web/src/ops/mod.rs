@@ -7,6 +7,7 @@
 
 pub(crate) mod agent;
 pub(crate) mod answer;
+pub(crate) mod apps;
 pub(crate) mod backup;
 pub(crate) mod closed_forwards;
 pub(crate) mod cloud_init_set;

@@ -1,13 +1,17 @@
 //! The CPUs, memory and root disk that a new VM gets unless it asks for others.
 
+use std::collections::BTreeMap;
 use waifud_api::vm::{StatedDefaults, VmCreate};
-use waifud_model::{size::ByteSize, template::TemplateVersion, vm::VmSpec};
+use waifud_model::{app, name::DiskName, size::ByteSize, template::TemplateVersion, vm::VmSpec};
 
 /// A system with its makers' minimum: CPUs, and GiB of memory and of disk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Needs(&'static str, u32, u64, u64);
 
 const WINDOWS: Needs = Needs("Windows 11", 2, 4, 64);
+/// Only defaults: a small stack runs with less. Its root disk is never written to.
+const APP: Needs = Needs("an app", 1, 1, 1);
+const APP_DATA: ByteSize = ByteSize::gib(20);
 /// By the beginning of the template's name, as in the catalog.
 const APPLIANCES: [(&str, Needs); 3] = [
     ("haos", Needs("Home Assistant OS", 2, 2, 32)),
@@ -34,6 +38,7 @@ pub(super) fn sizes(
     (request, stated): (&VmCreate, StatedDefaults),
     version: &TemplateVersion,
 ) -> (u32, ByteSize, ByteSize) {
+    let needs = needs.or(app::is_template(&version.template).then_some(APP));
     let if_left = |is_left: bool| needs.filter(|_| is_left);
     let disk = needs.map_or(VmCreate::default_disk(), |Needs(.., disk)| ByteSize::gib(disk));
     let memory = if_left(stated.leaves_memory).map(|Needs(_, _, memory, _)| ByteSize::gib(memory));
@@ -42,4 +47,10 @@ pub(super) fn sizes(
         memory.filter(|memory| request.memory_max.is_none_or(|most| *memory <= most)).unwrap_or(request.memory),
         request.disk.unwrap_or_else(|| disk.max(version.least_disk())),
     )
+}
+
+/// The disks of the request. An app does not run without its data disk.
+pub(super) fn data_disks(is_app: bool, request: &VmCreate) -> BTreeMap<DiskName, ByteSize> {
+    let default = app::DATA_DISK.parse().ok().filter(|_| is_app).map(|name| (name, APP_DATA));
+    default.into_iter().chain(request.disks.clone()).collect()
 }

@@ -111,7 +111,7 @@ pub(crate) const NO_IMAGE: &str =
     "no node that answers has this template's image: the VM stays as it is until one does";
 
 /// The VM, and the image for its new root disk.
-async fn fresh_image(
+pub(super) async fn fresh_image(
     app: &App,
     scope: &Scope,
     name: &VmRef,

@@ -35,7 +35,7 @@ use waifud_control::{
     propose::{self, Author, Done, vm_of},
 };
 use waifud_model::{
-    change,
+    app, change,
     cloud_init::CloudInit,
     command::{Actor, Command, CreateVm},
     expiry::Life,
@@ -247,7 +247,7 @@ async fn decide(
     }
     // Windows needs no documents for that, and an installer would offer the disk with them as a target.
     let hardware = &mut plan.spec.hardware;
-    hardware.lan_dhcp = hardware.os.is_other() && version.format != ImageFormat::Iso;
+    hardware.lan_dhcp = hardware.os.is_other() && version.format != ImageFormat::Iso && !hardware.is_app;
     platform::equip(hardware, stated);
     if app.consensus.check_level(level::FIFTH).is_ok()
         && stated.virtio_mem.is_none()
@@ -274,9 +274,9 @@ fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Pl
     // Windows uses few sockets, and an installer may be one of Windows.
     spec.hardware.one_socket = !spec.hardware.os.is_other() || spec.hardware.cd.is_some();
     // Installers and Windows often lack the balloon driver, so they would keep all of the maximum.
-    // So would a guest with a PCI device.
-    let Hardware { memory_max, cd, os, devices, .. } = &spec.hardware;
-    if memory_max.is_none() && cd.is_none() && os.is_other() && devices.is_empty() && !chosen.running_only {
+    // So would a guest with a PCI device. Apps are meant to be small.
+    let Hardware { memory_max, cd, os, devices, is_app, .. } = &spec.hardware;
+    if memory_max.is_none() && cd.is_none() && os.is_other() && devices.is_empty() && !is_app && !chosen.running_only {
         spec.hardware.memory_max = placement::default_memory_max(spec.memory, &chosen.capacity, &chosen.reserved);
     }
     let node = (chosen.capacity.arch, &chosen.platform);
@@ -304,6 +304,8 @@ fn plan(
     // A VM that is created from an installer gets it as its CD.
     let cd = cd.as_ref().or(installs.then_some(version));
     let drivers = drivers.or(usual_drivers.filter(|_| is_windows && installs && request.drivers_cd.is_none()));
+    let is_app = app::is_template(&version.template) && !installs;
+    let disks = super::needs::data_disks(is_app, request);
     let mut hardware = vm_value! {
         Hardware {
             memory_max: request.memory_max,
@@ -312,9 +314,10 @@ fn plan(
             drivers_cd: drivers.as_ref().map(image_of),
             one_socket: false,
             lan_dhcp: false,
+            is_app,
             bridges: request.bridges.clone(),
             neutral_uuid: false,
-            disk_pools: request.disks.keys().map(|name| (name.clone(), request.pool.clone())).collect(),
+            disk_pools: disks.keys().map(|name| (name.clone(), request.pool.clone())).collect(),
             installed: false,
             imported: None,
             inherited: Default::default(),
@@ -326,9 +329,9 @@ fn plan(
     if hardware::needs_uefi(version) || hardware.secure_boot {
         hardware.firmware = Firmware::Uefi;
     }
-    for (name, size) in &request.disks {
+    for (name, size) in &disks {
         let Some(slot) = hardware.free_slot() else {
-            let why = format!("{} given; at most {DISKS_MAX}", request.disks.len());
+            let why = format!("{} given; at most {DISKS_MAX}", disks.len());
             return Err(ControlError::rejected(Reject::BadSpec { field: "disks".to_owned(), why }).into());
         };
         hardware.disks.push(DataDisk { name: name.clone(), slot, size: *size, born: Generation::FIRST });

@@ -142,6 +142,7 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
             drivers_cd: None,
             one_socket: true,
             lan_dhcp: false,
+            is_app: false,
         } copied hardware from import
     };
     if hardware.cpu_model.is_unspecified() {

@@ -21,6 +21,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use http::{StatusCode, header};
+use serde::{Serialize, de::DeserializeOwned};
 use std::{io, time::Duration};
 use tokio::time::timeout;
 use waifud_api::{
@@ -37,7 +38,7 @@ const REQUEST_MAX: ByteSize = ByteSize::mib(16);
 const REQUEST_WITHIN: Duration = Duration::from_mins(1);
 /// How long the owner may take to start a command or to open a file. An agent that hangs answers nothing for up to
 /// 13 s, and the input is written first.
-const START_WITHIN: Duration = Duration::from_mins(1);
+pub(super) const START_WITHIN: Duration = Duration::from_mins(1);
 /// How often an empty line is sent while a command writes nothing. Without it, neither side would notice that the
 /// other is gone.
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -62,7 +63,7 @@ pub(super) async fn exec(
     if let Some(owner) = elsewhere {
         return pass_whole(&app, &caller, vm, owner, request, Some(START_WITHIN)).await;
     }
-    let output = agent::exec(&app, &caller, &vm, command(request).await?).await?;
+    let output = agent::exec(&app, &caller, &vm, body(request).await?).await?;
     // A command can outlive the caller's permission, so it is checked again while the command runs.
     let reader = Reader::new(&app, caller, vm.id);
     let lines = lines(output).take_until(async move { reader.forbidden().await });
@@ -87,7 +88,7 @@ pub(super) async fn announce_shell(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn command(request: Request) -> Result<ExecRequest, Failure> {
+pub(super) async fn body<T: DeserializeOwned + utoipa::PartialSchema>(request: Request) -> Result<T, Failure> {
     if !idempotency::is_json(request.headers()) {
         return Err(Failure::MediaType { wanted: "application/json" });
     }
@@ -98,7 +99,9 @@ async fn command(request: Request) -> Result<ExecRequest, Failure> {
 }
 
 /// The output as lines, with empty lines while there is none.
-fn lines(output: BoxStream<'static, ExecOutput>) -> impl Stream<Item = Result<Bytes, serde_json::Error>> + Send {
+pub(super) fn lines<Line: Serialize + Send>(
+    output: BoxStream<'static, Line>,
+) -> impl Stream<Item = Result<Bytes, serde_json::Error>> + Send {
     stream::unfold(output, |mut output| async move {
         let line = match timeout(HEARTBEAT, output.next()).await {
             Ok(Some(item)) => serde_json::to_vec(&item).map(|mut line| {

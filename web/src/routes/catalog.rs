@@ -3,7 +3,10 @@
 use crate::{
     app::App,
     auth::roles::{Operator, Viewer},
-    ops::answer::{changed, gone, with_warning},
+    ops::{
+        answer::{changed, gone, with_warning},
+        apps,
+    },
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -29,7 +32,13 @@ use waifud_model::name::TemplateName;
 pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, Failure> {
     let nodes = app.consensus.read(|view| view.hosts()).await?;
     let entries = catalog::entries(&app).await?.into_iter().map(|(entry, origin)| catalog::show(entry, origin, &nodes));
-    Ok(Json(entries.collect::<Vec<_>>()).into_response())
+    let mut entries = Vec::from_iter(entries);
+    let built = apps::template::entry(catalog::own_arch(&app).await?);
+    entries.extend(
+        built.filter(|built| entries.iter().all(|entry| (&entry.name, entry.arch) != (&built.name, built.arch))),
+    );
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(Json(entries).into_response())
 }
 
 /// Add an entry to the cluster's own catalog, or change one. The fields that are left out then stay as they are.
@@ -70,6 +79,7 @@ pub(super) async fn check(
     Path(name): Path<TemplateName>,
     Query(query): Query<CheckQuery>,
 ) -> Result<Response, Failure> {
+    let name = if apps::template::is_recipe(&app, &name, query.arch).await { apps::template::base()? } else { name };
     let (entry, _) = catalog::find(&app, &name, query.arch).await?;
     Ok(Json(locate::check(&app, &entry.location).await?).into_response())
 }

@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 19] = [
+const LIVE: [&str; 20] = [
+    "/api/v1/vms/{name}/app",
     "/api/v1/vms/{name}/restore-files",
     "/api/v1/batch",
     "/api/v1/session/codes/{code}",
@@ -39,7 +40,8 @@ const LIVE: [&str; 19] = [
 ];
 
 /// Routes that act in a guest. They change no object of the cluster, so none of the rules for writes applies.
-const IN_GUEST: [&str; 4] = [
+const IN_GUEST: [&str; 5] = [
+    "/api/v1/vms/{name}/app",
     "/api/v1/vms/{name}/restore-files",
     "/api/v1/vms/{name}/shell",
     "/api/v1/vms/{name}/exec",

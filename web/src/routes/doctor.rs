@@ -155,6 +155,7 @@ async fn examine(app: &App, caller: &Caller, record: &Node) -> Result<Vec<Findin
     findings.retain(|finding| may_see(caller, finding));
     findings.extend(refresh::findings(app).await);
     findings.extend(of_backups.into_iter().chain(of_retention).chain(of_placement));
+    findings.extend(crate::ops::apps::watch::findings(app, &caller.scope).await?);
     findings.extend(closed_forwards::findings(app, &caller.scope).await?);
     let (acknowledged, observed) = (acknowledged(app).await, app.observed());
     let mut silent = app.consensus.read(|view| view.nodes()).await?;

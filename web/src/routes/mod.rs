@@ -4,6 +4,7 @@
 //! Handlers decide nothing themselves. The required role is an argument type, so a handler cannot forget to check it.
 
 mod agent;
+mod apps;
 mod backup_settings;
 mod backups;
 mod batch;
@@ -174,6 +175,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(console::vnc))
         .routes(routes!(console::logs))
         .routes(routes!(agent::exec))
+        .routes(routes!(apps::show, apps::change))
         .routes(routes!(agent::announce_shell))
         .routes(routes!(agent::read_file, agent::write_file))
         .routes(routes!(power::shut_down, power::cancel_shutdown))

@@ -3,11 +3,13 @@
 use crate::{
     app::{App, request_id::detached},
     auth::roles::{Operator, Viewer},
+    ops::apps,
     ops::{
         answer::{changed, gone, part, shown},
         template_change, template_delete,
     },
     problem::Failure,
+    request::forward::HOPS,
     request::{
         conditional::IfRevision,
         extract::{Path, Query},
@@ -147,9 +149,16 @@ pub(super) async fn from_catalog(
     Operator(caller): Operator,
     State(app): State<App>,
     Path(name): Path<TemplateName>,
+    headers: http::HeaderMap,
     KeyedJson { key, body }: KeyedJson<CatalogDownload>,
 ) -> Result<Response, Failure> {
-    let work = async move { Ok(templates::add::from_catalog(&app, &caller.author(key), name, body).await?) };
+    let work = async move {
+        let author = caller.author(key);
+        if apps::template::is_recipe(&app, body.entry.as_ref().unwrap_or(&name), body.arch).await {
+            return apps::template::build(&app, (&caller, &author), name, body.arch, headers.contains_key(HOPS)).await;
+        }
+        Ok(templates::add::from_catalog(&app, &author, name, body).await?)
+    };
     Ok(changed(StatusCode::CREATED, detached(work).await?))
 }
 
@@ -164,7 +173,14 @@ pub(super) async fn refresh(
     Path(name): Path<TemplateName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let work = async move { Ok(templates::refresh::run(&app, &caller.author(key), name).await?) };
+    let work = async move {
+        let author = caller.author(key);
+        let Some((last, _)) = apps::template::last_build(&app, &name).await? else {
+            return Ok(templates::refresh::run(&app, &author, name).await?);
+        };
+        let built = apps::template::build(&app, (&caller, &author), name, None, false).await?;
+        Ok(built.map(|newest| Refreshed { changed: newest.version != last.version, newest }))
+    };
     Ok(changed(StatusCode::OK, detached(work).await?))
 }
 

@@ -58,6 +58,9 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             if is_down(vm, state) && scope.has(&vm.spec.labels) {
                 gauges.down.push(vm.name.to_string());
             }
+            if seen.app.is_some_and(|health| !health.problems.is_empty()) && scope.has(&vm.spec.labels) {
+                gauges.sick_apps.push(vm.name.to_string());
+            }
             let counters = app.observer.counters(vm.id).filter(|_| scope.has(&vm.spec.labels));
             gauges
                 .guests

@@ -142,6 +142,7 @@ async fn all_json_endpoints_support_if_none_match() {
             "/api/v1/sign-in",
             "/api/v1/tasks",
             "/api/v1/tasks/{id}",
+            "/api/v1/vms/{name}/app",
             "/api/v1/vms/{name}/disks",
             "/api/v1/vms/{name}/snapshots",
             "/api/v1/vms/{name}/usage"

@@ -4,6 +4,7 @@
 mod access;
 mod across;
 mod agent;
+mod apps;
 mod batch;
 mod cloud_init;
 mod cluster;

@@ -7,13 +7,14 @@ use crate::{
 use axum::body::Body;
 use http::{HeaderValue, Method, Request};
 use waifud_model::{
+    app::{Update, UpdatePhase},
     backup::{Access, BackupCommand},
     command::{Actor, Command},
     ids::SnapshotId,
     migration::MigrationCommand,
     replica::Point,
     scope::Scope,
-    storage::DiskSet,
+    storage::{DiskSet, StorageCommand},
     token::Role,
 };
 use waifud_web::Caller;
@@ -87,6 +88,13 @@ async fn alerts_and_dashboard_use_existing_metrics() {
         r#"{"name":"stuck","template":"tiny","node":"n1","labels":{"upkeep":"fails","danger":"x"}}"#,
     )
     .await;
+    node.upload("apps", b"apps image").await;
+    let app = node.post("/api/v1/vms", r#"{"name":"shop","template":"apps","node":"n1"}"#).await.json();
+    let id = app["vm"]["id"].as_str().unwrap().parse().unwrap();
+    let (phase, why) = (UpdatePhase::Failed, String::new());
+    let update = Update { at: vm.created_at, snapshot: None, rolls_back: false, within: 1, phase, why };
+    let failed = Command::Storage(StorageCommand::NoteUpdate(id, Box::new(update)));
+    node.propose_as(Actor::Node(node_id(1)), "update", failed).await;
     // No node heals here, so that VM stays short of this rule.
     let rule = json(Method::PUT, "/api/v1/objects/safety_rule/@all", r#"{"all":true,"replica":"1m"}"#);
     assert!(node.call(rule).await.status.is_success());

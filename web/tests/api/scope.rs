@@ -39,7 +39,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 190] = [
+const OPERATIONS: [(&str, &str, Rule); 192] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -55,6 +55,8 @@ const OPERATIONS: [(&str, &str, Rule); 190] = [
     ("get", "/api/v1/vms/{name}/vnc", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/logs", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/shell", Rule::Vm("")),
+    ("get", "/api/v1/vms/{name}/app", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/app", Rule::Vm(r#"{"down":{}}"#)),
     ("post", "/api/v1/vms/{name}/exec", Rule::Vm(r#"{"command":["true"]}"#)),
     ("get", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("put", "/api/v1/vms/{name}/file", Rule::Vm("")),

@@ -89,6 +89,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
               "version": "b6e5e04734605702cde343adf496cf5f0703018615b2a6805bf42db982d77a1f"
             },
             "tpm": false,
+            "update_system": false,
             "user_data": {
               "digest": "44a7aa615851ed828929d5a31adb55d30d53c0ae1cd151fbd5e17f68300f66d6",
               "size": 30

@@ -115,6 +115,19 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::further_addresses",
                     omitted: "waifud_model::settings::is_blank", optional: FIFTH,
                 }
+                /// For an app: when it takes newer images, such as `sun 04:00`, in the cluster's time zone. Empty means never.
+                update_at {
+                    type: $crate::app::UpdateTimes, json: String,
+                    default: Default::default(), takes: AtOnce, scoped: Free,
+                    missing: "waifud_model::settings::default::update_at",
+                    omitted: "waifud_model::settings::is_blank", optional: FIFTH,
+                }
+                /// For an app: whether the updates at `update_at` also take the newest version of its template.
+                update_system {
+                    type: bool, json: bool, default: false, takes: AtOnce, scoped: Free,
+                    missing: "waifud_model::settings::default::update_system", omitted: "std::ops::Not::not",
+                    optional: FIFTH,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {

@@ -165,6 +165,9 @@ pub struct DiskHistory {
     /// See [`Vm::replacement`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replacement: Option<Box<Replacement>>,
+    /// The last update of its app. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<Box<crate::app::Update>>,
 }
 
 impl DiskHistory {

@@ -62,6 +62,12 @@ impl Schedules {
         found
     }
 
+    /// The last time at which an app should have been updated.
+    pub fn last_update(&self, vm: &Vm, now: Timestamp, zones: &Zones) -> Option<Timestamp> {
+        let times = vm.spec.update_at.0?;
+        times.until(times.usual_interval(), &clocks(&self.zone, zones), now).next()
+    }
+
     fn covering(&self, vm: Option<&Vm>) -> impl Iterator<Item = &BackupSchedule> {
         self.backups.iter().filter(move |schedule| match (&schedule.vms, vm) {
             (Some(ScheduleTarget::Labels(_)), Some(vm)) if vm.is_job() => false,

@@ -19,6 +19,9 @@ pub struct TemplateSettings {
 }
 
 impl TemplateSettings {
+    /// How many versions a new template keeps if it is refreshed: enough to go back from a bad one.
+    pub const KEEP_REFRESHED: Option<NonZeroU32> = NonZeroU32::new(3);
+
     pub const fn default_of(template: TemplateName) -> Self {
         Self { template, keep: None, auto_refresh: true, follows: None }
     }

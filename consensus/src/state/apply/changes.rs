@@ -63,7 +63,7 @@ pub(super) fn recreate(
     image: &ImageRef,
     expect: Option<Generation>,
 ) -> Result<Reply, Stop> {
-    work.caller.at_least(Role::Operator)?;
+    rules::storage::operator_or_updater(work.view, &work.caller, id)?;
     let edit = rules::vms::may_recreate(work.view, id, image, expect)?;
     let Edit { before, after } = &edit;
     let shown = |image: &ImageRef| format!("{}@{}", image.template, image.version);

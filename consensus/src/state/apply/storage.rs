@@ -11,6 +11,7 @@ use super::{
     vms::subject,
 };
 use waifud_model::{
+    app::Update,
     command::Reply,
     event::{EventKind, Subject},
     hardware::DataDisk,
@@ -28,7 +29,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
     match command {
         StorageCommand::SetPools { node, pools } => set_pools(work, *node, pools),
         StorageCommand::Restore { vm, snapshot, name, disks, expect } => {
-            work.caller.at_least(Role::Operator)?;
+            rules::operator_or_updater(work.view, &work.caller, *vm)?;
             let edit = rules::may_restore(work.view, *vm, *snapshot, disks, *expect)?;
             let changes = restored(name, &edit);
             changes::write(work, edit, changes)
@@ -45,6 +46,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
         StorageCommand::Adopt(vm) => ahead::adopt(work, *vm),
         StorageCommand::ForgetDetached(vm, disk) => forget_detached(work, *vm, disk),
         StorageCommand::ReportErased(erasure) => report_erased(work, erasure),
+        StorageCommand::NoteUpdate(vm, update) => note_update(work, *vm, update),
         StorageCommand::Record { vm, event } => {
             work.caller.operator_or_node()?;
             let vm = vms::find(work.view, *vm)?;
@@ -67,6 +69,18 @@ fn report_erased(work: &mut Work<'_>, Erasure { vm, name, disk, pool }: &Erasure
     let text = format!("{what} erased early, because pool {pool} had less than its reserve free");
     work.events.add(Subject::Vm(*vm, name.clone()), EventKind::Changed, Changes::none().text("storage", &text))?;
     Ok(Reply::Done)
+}
+
+/// The generation stays, because the guest's definition does.
+fn note_update(work: &mut Work<'_>, id: VmId, update: &Update) -> Result<Reply, Stop> {
+    let mut vm = vms::find_changeable(work.view, id, None)?;
+    work.caller.owner(vm.node)?;
+    vm.history.update = Some(Box::new(update.clone()));
+    rows::vm::update(work.db, &vm, vm.allocation())?;
+    let changes = Changes::none().set("update", update.phase);
+    let changes = if update.phase.has_failed() { changes.text("why", &update.why) } else { changes };
+    work.events.add(subject(&vm), EventKind::Changed, changes)?;
+    Ok(Reply::Vm(Box::new(vm)))
 }
 
 fn forget_detached(work: &mut Work<'_>, vm: VmId, disk: &DataDisk) -> Result<Reply, Stop> {

@@ -26,9 +26,13 @@ const RESERVED_FOR: Duration = Duration::from_hours(7 * 24);
 
 pub(super) fn add(work: &mut Work<'_>, version: &TemplateVersion) -> Result<Reply, Stop> {
     work.caller.at_least_or_owner(Role::Operator, version.origin)?;
+    let is_first = work.view.newest_version(&version.template)?.is_none();
     let reply = insert(work, version)?;
     // Otherwise the next refresh would replace the version that the operator has chosen.
-    let settings = work.view.template_settings(&version.template)?.following(None);
+    let mut settings = work.view.template_settings(&version.template)?.following(None);
+    if is_first && version.source == Source::Built {
+        settings.keep = TemplateSettings::KEEP_REFRESHED;
+    }
     store_settings(work, &settings)?;
     Ok(reply)
 }

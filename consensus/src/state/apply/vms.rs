@@ -16,8 +16,9 @@ use waifud_model::{
     command::{CreateVm, Reply},
     event::{EventKind, Subject},
     expiry::Expiry,
-    ids::{Generation, VmId},
+    ids::{Generation, NodeId, VmId},
     name::VmName,
+    reject::Reject,
     storage::{Deletion, Orphans, Schedule, ScheduleTarget, Series},
     token::Role,
     vm::{Console, Phase, Vm, VmSpec},
@@ -28,7 +29,7 @@ pub(super) fn subject(vm: &Vm) -> Subject {
 }
 
 pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, Stop> {
-    work.caller.at_least(Role::Operator)?;
+    operator_or_own_job(work, create.expiry.is_some() && create.spec.origins.is_job, create.node)?;
     let vm = rules::vms::may_create(work.view, create, work.now)?;
     let origin = if create.past.is_some() { Changes::none().set("undeleted", true) } else { Changes::none() };
     let reply = insert(work, vm, origin)?;
@@ -90,8 +91,16 @@ fn created_changes(vm: &Vm) -> Changes {
 }
 
 pub(super) fn delete(work: &mut Work<'_>, id: VmId, expect: Option<Generation>, now: bool) -> Result<Reply, Stop> {
-    work.caller.at_least(Role::Operator)?;
+    match work.view.vm(id)? {
+        Some(vm) => operator_or_own_job(work, vm.is_job(), vm.node)?,
+        None => work.caller.at_least(Role::Operator)?,
+    }
     begin_deletion(work, rules::vms::may_delete(work.view, id, expect)?, now, Changes::none())
+}
+
+/// A node builds the template of apps in a throw-away VM. Jobs exist since feature level 5.
+fn operator_or_own_job(work: &Work<'_>, is_job: bool, node: NodeId) -> Result<(), Reject> {
+    if is_job { work.caller.at_least_or_owner(Role::Operator, node) } else { work.caller.at_least(Role::Operator) }
 }
 
 pub(super) fn expire(work: &mut Work<'_>, id: VmId, expiry: Expiry) -> Result<Reply, Stop> {

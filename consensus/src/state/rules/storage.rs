@@ -4,7 +4,9 @@ use super::{
     super::{rows::named, view::View},
     RuleError,
     ahead::unless_ahead,
-    bad, imports, next, specification,
+    bad, imports, next,
+    permissions::Permissions,
+    specification,
     vms::{self, Edit},
 };
 use waifud_model::{
@@ -12,6 +14,7 @@ use waifud_model::{
     ids::{Generation, SnapshotId, VmId},
     reject::Reject,
     storage::{DiskSet, KeepRule, Restore, Schedule, ScheduleTarget, Series, StorageEvent},
+    token::Role,
     vm::{ImageRef, Vm},
 };
 
@@ -35,6 +38,14 @@ pub(in crate::state) fn may_restore(
     let left = present.data.iter().filter(|disk| !disks.replaces(disk, &present));
     left.for_each(|disk| after.history.detach(disk.clone()));
     unless_ahead(view, Edit { before, after })
+}
+
+/// For commands of operators that replace a VM's disks. The owner of an app may issue them while it updates that.
+pub(in crate::state) fn operator_or_updater(view: View<'_>, caller: &Permissions, id: VmId) -> Result<(), RuleError> {
+    match view.vm(id)?.filter(|vm| vm.open_update().is_some()) {
+        Some(vm) => Ok(caller.at_least_or_owner(Role::Operator, vm.node)?),
+        None => Ok(caller.at_least(Role::Operator)?),
+    }
 }
 
 /// A VM in its next generation, whose disks start from a snapshot of `disks`.

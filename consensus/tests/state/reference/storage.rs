@@ -55,6 +55,7 @@ impl Reference {
             | StorageCommand::ReportAhead(_)
             | StorageCommand::ForgetAhead(_)
             | StorageCommand::ReportErased(_)
+            | StorageCommand::NoteUpdate(..)
             | StorageCommand::Adopt(_) => unreachable!("no scenario has these"),
             StorageCommand::Record { vm, event } => match (self.vm(*vm)?, event) {
                 (vm, StorageEvent::SnapshotDeleted(_)) if vm.spec.protected => Err(Reject::Protected(vm.id)),

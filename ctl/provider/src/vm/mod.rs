@@ -273,7 +273,7 @@ fn lost_disks<'a>(document: &'a VmDocument, vm: &'a Found) -> impl Iterator<Item
         .disks
         .iter()
         .filter(|(name, _)| document.disks.as_ref().is_some_and(|kept| !kept.contains_key(*name)));
-    lost.map(|(name, size)| (name.as_str(), Size(*size)))
+    lost.filter(|(name, _)| !managed::is_app_data(vm, name)).map(|(name, size)| (name.as_str(), Size(*size)))
 }
 
 fn name_is_taken(name: &VmName) -> String {

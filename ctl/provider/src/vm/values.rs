@@ -52,7 +52,11 @@ static FIELDS: LazyLock<Vec<Attribute>> = LazyLock::new(|| {
         ),
         Attribute::field("disk_pools", MAP, "The pools of the disks in `disks`. An existing disk is moved there."),
     ];
-    schema::of_document("vm", own.into(), &["user_data_file", "network_config_file", "ssh_key_files", "backup"])
+    schema::of_document(
+        "vm",
+        own.into(),
+        &["user_data_file", "network_config_file", "ssh_key_files", "backup", "compose"],
+    )
 });
 
 pub(super) fn attributes() -> Vec<Attribute> {

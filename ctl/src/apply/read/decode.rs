@@ -3,10 +3,12 @@
 
 use super::{
     Origin, WantedForward, WantedObject, WantedTemplate, WantedVm,
-    mend::{Mended, clear_nulls, forward_as_text, mend, rule_as_text, settings_as_text, variants},
+    mend::{Mended, clear_nulls, compose_as_mapping, forward_as_text, mend, rule_as_text, settings_as_text, variants},
     tree::{Fault, Path, Tree},
 };
 use crate::{
+    app::Project,
+    apply::stacks,
     documents::{Sources, filled, ssh_keys},
     image::{Image, Source},
     typed,
@@ -19,7 +21,7 @@ use std::{
     path::{Path as FilePath, PathBuf},
 };
 use waifud_api::{
-    document::{self, TemplateDocument, VmDocument},
+    document::{self, ComposeDocument, TemplateDocument, VmDocument},
     firewall::NetRuleSpec,
     forward::ForwardCreate,
     object,
@@ -66,6 +68,7 @@ pub(super) fn document(
         "vm" => {
             clear_nulls(&mut tree);
             settings_as_text(&mut tree);
+            compose_as_mapping(&mut tree);
             reader.refuse_added_time(&mut tree);
             reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree))
         }
@@ -221,7 +224,24 @@ impl Reader<'_> {
                 Err(failure) => self.fault(lines[4], format!("ssh_key_files: {failure}")),
             }
         }
-        Some(Described::Vm(Box::new(WantedVm { origin: self.origin(), document, sources })))
+        let project = document.compose.clone().and_then(|compose| self.project(compose, tree)).map(Box::new);
+        Some(Described::Vm(Box::new(WantedVm { origin: self.origin(), document, sources, project })))
+    }
+
+    /// Checks the field `compose`, and reads its files.
+    fn project(&mut self, compose: ComposeDocument, tree: &Tree) -> Option<Project> {
+        let line = tree.line(&["compose".to_owned()]).unwrap_or(self.line);
+        if compose.path.is_some() != compose.files.is_empty() && self.faults.is_empty() {
+            self.fault(line, "compose: it needs one of path and files");
+        }
+        // A forgotten value must not open the ports.
+        for (field, is_empty) in [("at", compose.at.is_none()), ("from", compose.from.is_empty())] {
+            if is_empty && tree.value["compose"].get(field).is_some() {
+                self.fault(line, format!("compose.{field}: it is empty; give it a value, or leave it out"));
+            }
+        }
+        let path = compose.path.as_deref().map(|path| self.beside(path));
+        stacks::project(compose, path).map_err(|failure| self.fault(line, format!("compose: {failure}"))).ok()
     }
 
     /// Reads user-data or network-config, from a file or from the document itself.

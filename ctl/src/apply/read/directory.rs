@@ -24,7 +24,7 @@ const DEPTH: usize = 8;
 pub(super) struct Listed {
     /// The files with documents, sorted by name.
     pub(super) files: Vec<PathBuf>,
-    /// Other files, and all subdirectories.
+    /// All subdirectories, and other files except Compose files.
     pub(super) skipped: Vec<PathBuf>,
 }
 
@@ -34,7 +34,9 @@ pub(super) fn list(directory: &Path) -> io::Result<Listed> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_file() && has_known_extension(&path) {
-            listed.files.push(path);
+            if !is_compose_file(&start(&path)) {
+                listed.files.push(path);
+            }
         } else if !is_by_product(&path) {
             listed.skipped.push(path);
         }
@@ -68,12 +70,25 @@ fn within(path: &Path, depth: usize) -> bool {
     if !path.is_file() {
         return false;
     }
+    let text = start(path);
+    text.lines().any(names_a_kind) && !is_compose_file(&text)
+}
+
+/// The beginning of a file; empty if it cannot be read.
+fn start(path: &Path) -> String {
     let mut start = Vec::new();
     if File::open(path).and_then(|file| file.take(START).read_to_end(&mut start)).is_err() {
-        return false;
+        return String::new();
     }
     // The end may be cut in the middle of a character.
-    unix_lines(&decode_lossy(&start)).lines().any(names_a_kind)
+    unix_lines(&decode_lossy(&start)).into_owned()
+}
+
+/// A Compose file can have any name. A document with a wrongly indented one in it must not count, because it would be skipped.
+fn is_compose_file(text: &str) -> bool {
+    const KEYS: [&str; 6] = ["services:", "include:", "networks:", "volumes:", "configs:", "secrets:"];
+    let outermost = || text.lines().filter(|line| !line.starts_with([' ', '#']));
+    outermost().any(|line| KEYS.iter().any(|key| line.starts_with(key))) && !outermost().any(names_a_kind)
 }
 
 /// Whether a line says which kind of object is described: `kind: vm`, `"kind": "vm"`, `vm:`, `[[vm]]`.

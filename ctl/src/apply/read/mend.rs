@@ -59,7 +59,11 @@ pub(super) fn clear_nulls(tree: &mut Tree) {
 /// Lets a forward's `ports` be a number, and its `from` be one network, or have single addresses.
 pub(super) fn forward_as_text(tree: &mut Tree) {
     ports_as_text(tree);
-    let Some(from) = tree.value.get_mut("from") else { return };
+    networks_as_list(&mut tree.value);
+}
+
+fn networks_as_list(fields: &mut Value) {
+    let Some(from) = fields.get_mut("from") else { return };
     if let Value::String(list) = from {
         *from = list.split(',').collect();
     }
@@ -81,6 +85,21 @@ pub(super) fn rule_as_text(tree: &mut Tree) {
         };
         if let Some(read) = read {
             *value = read;
+        }
+    }
+}
+
+/// Lets a VM's `compose` be a path, its `from` be written as a forward's, and its variables be numbers.
+pub(super) fn compose_as_mapping(tree: &mut Tree) {
+    let Some(compose) = tree.value.get_mut("compose") else { return };
+    if compose.is_string() {
+        *compose = json!({ "path": compose.take() });
+    }
+    networks_as_list(compose);
+    for (name, value) in compose.get_mut("variables").and_then(Value::as_object_mut).into_iter().flatten() {
+        let written = tree.written.get(&["compose", "variables", name].map(str::to_owned)[..]);
+        if value.is_number() || value.is_boolean() {
+            *value = written.cloned().unwrap_or_else(|| value.to_string()).into();
         }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) use directory::looks_like_document;
 pub(crate) use tree::Fault;
 
 use super::plan::Object;
-use crate::{documents::Sources, image::Image};
+use crate::{app::Project, documents::Sources, image::Image};
 use decode::Described;
 use directory::Listed;
 use std::{
@@ -57,6 +57,8 @@ pub(crate) struct WantedVm {
     pub(crate) document: VmDocument,
     /// Where its user-data and network-config came from.
     pub(crate) sources: Sources,
+    /// The files of its `compose`.
+    pub(crate) project: Option<Box<Project>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -277,3 +277,43 @@ fn large_file_is_refused() {
     let faults = read(&[file.path().to_owned()]).unwrap_err();
     assert!(faults[0].what.contains("limit of 64 MiB"), "{faults:?}");
 }
+
+#[test]
+fn compose_files_beside_documents_are_no_documents() {
+    let documents =
+        "vm:\n- {name: a, compose: .}\n- name: b\n  compose: {path: b.yml, variables: {TAG: 1.10}, from: 10.0.0.1}\n";
+    let compose = "# kind: vm\nservices:\n  web:\n    labels: {kind: node}\n";
+    let files = [("a.yaml", documents), ("compose.yaml", compose), ("b.yml", compose), (".env", "A=1\n")];
+    let wanted = read_files(&files, &["."]).unwrap();
+    assert_eq!(wanted.skipped, [] as [PathBuf; 0]);
+    let [a, b] = [0, 1].map(|n| wanted.vms[n].project.clone().unwrap().up);
+    assert_eq!([a.compose_files, b.compose_files], [["compose.yaml"], ["b.yml"]]);
+    assert_eq!(b.variables["TAG"], "1.10");
+    assert_eq!(b.from, ["10.0.0.1/32".parse().unwrap()].into());
+}
+
+#[test]
+fn mistakes_in_compose_are_reported() {
+    let documents = "vm:\n- {name: a, compose: {}}\n- {name: b, compose: missing}\n- {name: c, compose: {files: {a: b}, from: [], at: null}}\n";
+    faults(
+        &[("a.yaml", documents)],
+        expect![[r#"
+        a.yaml:2: compose: it needs one of path and files
+        a.yaml:3: compose: missing: No such file or directory (os error 2)
+        a.yaml:4: compose.at: it is empty; give it a value, or leave it out
+        a.yaml:4: compose.from: it is empty; give it a value, or leave it out
+    "#]],
+    );
+    let outdented = "kind: vm\nname: a\ncompose:\n  files:\n    compose.yaml: |\nservices: {}\n";
+    assert!(read_files(&[("a.yaml", outdented)], &["."]).unwrap_err().contains("services"));
+}
+
+#[test]
+fn compose_file_above_the_named_directory_is_not_taken() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("shop")).unwrap();
+    fs::write(dir.path().join("compose.yaml"), "services: {}\n").unwrap();
+    fs::write(dir.path().join("a.yaml"), "{kind: vm, name: a, compose: shop}").unwrap();
+    let faults = read(&[dir.path().to_owned()]).unwrap_err();
+    assert!(faults[0].what.starts_with("compose: there is no compose.yaml in"), "{}", faults[0]);
+}

@@ -14,7 +14,7 @@ use waifud_api::{exit::Exit, vm::Placement};
 
 fn wanted(lines: &str) -> Box<WantedVm> {
     let origin = Origin { file: "a.yaml".to_owned(), line: 1 };
-    Box::new(WantedVm { origin, document: document(lines), sources: Default::default() })
+    Box::new(WantedVm { origin, document: document(lines), sources: Default::default(), project: None })
 }
 
 fn step(action: Action, notes: &[&str]) -> Step {

@@ -59,7 +59,10 @@ pub(super) fn write(context: &Context, args: &Args, dir: &Path, documents: &[Doc
 fn check_replaceable(path: &Path, old: &str, mark: &str) -> Result<(), Failure> {
     let (why, remedy) = match old.contains(MARK_WITH_USER_DATA) {
         _ if old.contains(MARK) || old.contains(mark) => return Ok(()),
-        true => ("is from an export with cloud-init data", "add --with-user-data, or choose another directory"),
+        true => (
+            "is from an export with cloud-init data or Compose files",
+            "add --with-user-data, or choose another directory",
+        ),
         false => ("is not from an export", "rename it, or choose another directory"),
     };
     Err(Failure::ended(Exit::Conflict, format!("{} {why}, so nothing was written", path.display()), remedy))

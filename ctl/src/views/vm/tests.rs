@@ -214,6 +214,7 @@ fn vm_details_and_yaml() {
           failover: manual
           outside: all
           passive: false
+          update_system: false
           firmware: bios
           cpu_model: host
           pool: default

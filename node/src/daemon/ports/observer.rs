@@ -31,6 +31,7 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
+use waifud_api::app::AppHealth;
 use waifud_api::usage::{NodeUsage, UsageHistory, UsageSpan};
 use waifud_control::ports::{NodeSeen, Observed, Observer, Outlook, PoolReadings};
 use waifud_gossip::{
@@ -46,6 +47,9 @@ use waifud_model::{
     time::Timestamp,
 };
 use waifud_vms::usage::History;
+
+/// The gossip keys of the health of apps begin like this, and end with a VM's id.
+const APP: &str = "app/";
 
 /// Changes that are closer together than this are published as one. When a node with a thousand VMs starts, that is a thousand
 /// changes in gossip but one to a person.
@@ -95,9 +99,14 @@ impl Observer for GossipObserver {
 
     fn failovers(&self, node: NodeId) -> BTreeMap<VmId, Outlook> {
         let observations = self.gossip.observations().borrow().clone();
-        let read =
-            |(key, json): (&str, &str)| Some((key[FAILOVER.len()..].parse().ok()?, serde_json::from_str(json).ok()?));
-        observations.get(&node).iter().flat_map(|all| all.with_prefix(FAILOVER)).filter_map(read).collect()
+        values(observations.get(&node).map(AsRef::as_ref), FAILOVER)
+    }
+
+    fn publish_app(&self, vm: VmId, health: Option<&AppHealth>) {
+        let Some(health) = health else { return self.gossip.withdraw(&format!("{APP}{vm}")) };
+        if let Err(error) = self.gossip.publish(format!("{APP}{vm}"), serde_json::json!(health).to_string()) {
+            tracing::warn!(%vm, %error, "could not publish the health of an app");
+        }
     }
 
     fn publish_failovers(&self, all: BTreeMap<VmId, Outlook>) {
@@ -260,6 +269,7 @@ fn seen(
         replicas: replicas.filter_map(replica).collect(),
         silenced: lists::<u8>(published, SILENCED).into_keys().collect(),
         lan: lists(published, LAN),
+        apps: values(published, APP),
         further: lists(published, FURTHER),
         answers: lists(published, ANSWERS),
         networks: get(NETWORKS).and_then(|text| serde_json::from_str(text).ok()),
@@ -276,6 +286,12 @@ fn lists<T: FromStr>(published: Option<&NodeObservations>, prefix: &str) -> BTre
         Some((key[prefix.len()..].parse().ok()?, words.split(' ').filter_map(|word| word.parse().ok()).collect()))
     };
     published.into_iter().flat_map(|published| published.with_prefix(prefix)).filter_map(list).collect()
+}
+
+/// The same for values in JSON.
+fn values<T: DeserializeOwned>(published: Option<&NodeObservations>, prefix: &str) -> BTreeMap<VmId, T> {
+    let read = |(key, json): (&str, &str)| Some((key[prefix.len()..].parse().ok()?, serde_json::from_str(json).ok()?));
+    published.into_iter().flat_map(|published| published.with_prefix(prefix)).filter_map(read).collect()
 }
 
 fn version_of(key: &str) -> Option<Blake3> {

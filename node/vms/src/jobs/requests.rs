@@ -34,6 +34,13 @@ impl Jobs {
         job.task.finish(self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual })).await)
     }
 
+    /// Takes a snapshot that expires like the one before a restore.
+    pub async fn create_safety_snapshot(&self, vm: VmId, by: Actor) -> Result<Snapshot> {
+        let wanted = Wanted::new(SnapshotKind::Safety { run_time: self.pools.deleted().count_run_time()? });
+        let job = self.begin(vm, Kind::Snapshot, "create", Some(by));
+        job.task.finish(self.in_turn(&job, self.take(&job, wanted)).await)
+    }
+
     /// Deletes a snapshot. Its space is freed afterwards.
     pub async fn delete_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<()> {
         let job = self.begin(vm, Kind::Snapshot, "delete", Some(by));

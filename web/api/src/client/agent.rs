@@ -16,8 +16,10 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use reqwest::{Method, Response};
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     fmt,
+    marker::PhantomData,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -30,14 +32,15 @@ const START_WITHIN: Duration = Duration::from_mins(2);
 /// The connection is considered dead after this long without data. The server sends something every 5 s.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// A command that runs in a guest. Dropping this ends the command.
-pub struct Exec {
+/// Work in a guest that answers line by line. Dropping this ends a command.
+pub struct Exec<Line = ExecOutput> {
     endpoint: Endpoint,
     response: Response,
     unread: BytesMut,
+    line: PhantomData<fn() -> Line>,
 }
 
-impl fmt::Debug for Exec {
+impl<Line> fmt::Debug for Exec<Line> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Exec").field("endpoint", &self.endpoint).finish_non_exhaustive()
     }
@@ -45,16 +48,20 @@ impl fmt::Debug for Exec {
 
 impl Client {
     pub async fn exec(&self, vm: &VmName, command: &ExecRequest) -> Result<Exec, ClientError> {
+        self.lines(paths::vm(paths::VM_EXEC, vm), command).await
+    }
+
+    pub(super) async fn lines<Line>(&self, path: String, body: &impl Serialize) -> Result<Exec<Line>, ClientError> {
         let request = Request {
             method: Method::POST,
-            path: paths::vm(paths::VM_EXEC, vm),
+            path,
             headers: Vec::new(),
-            body: self.json(command)?,
+            body: self.json(body)?,
             repeatable: false,
             answer_timeout: Some(START_WITHIN),
         };
         let (endpoint, response) = self.send(&request).await?;
-        Ok(Exec { endpoint, response, unread: BytesMut::new() })
+        Ok(Exec { endpoint, response, unread: BytesMut::new(), line: PhantomData })
     }
 
     /// Records in the audit trail that the caller opens a shell over SSH.
@@ -103,10 +110,10 @@ fn broken(endpoint: &Endpoint, reason: String) -> ClientError {
     ClientError::Unanswered(vec![Refusal { endpoint: endpoint.clone(), reason }])
 }
 
-impl Exec {
+impl<Line: DeserializeOwned> Exec<Line> {
     /// The next output of the command, or its end. If the connection broke, the error is [`ClientError::Unanswered`], and
     /// the command may have ended or not.
-    pub async fn next(&mut self) -> Result<ExecOutput, ClientError> {
+    pub async fn next(&mut self) -> Result<Line, ClientError> {
         loop {
             while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
                 let line = self.unread.split_to(end + 1);

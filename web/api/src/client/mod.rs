@@ -17,6 +17,7 @@
 
 mod agent;
 mod answer;
+mod app;
 mod backup;
 mod backups;
 mod batch;

@@ -38,7 +38,8 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
     document.cpus = Some(vm.cpus);
     document.memory = Some(Size(vm.memory));
     document.memory_max = hardware.memory_max.map(|most| Some(Size(most)));
-    document.disk = Some(Size(vm.disk));
+    // An app's root disk has the size of its template, and each cluster builds its own.
+    document.disk = vm.status.app.is_none().then_some(Size(vm.disk));
     let disks: BTreeMap<_, _> = hardware.disks.iter().map(|(name, size)| (name.clone(), Size(*size))).collect();
     document.disks = other(disks, &BTreeMap::new());
     document.disk_pools = other(hardware.disk_pools.clone(), &BTreeMap::new());

@@ -78,6 +78,8 @@ pub fn json_schema() -> Value {
     }
     defs.extend(parts.into_iter().map(|(name, part)| (name, json!(part))));
     defs["forward"]["properties"]["exclusive"] = exclusive();
+    // A text is a path.
+    defs["ComposeDocument"]["type"] = json!(["object", "string"]);
     for kind in kinds() {
         if let Some(properties) = defs.get_mut(kind).and_then(|part| part.get_mut("properties")?.as_object_mut()) {
             properties.insert("kind".to_owned(), json!({ "const": kind, "description": "The kind of document." }));

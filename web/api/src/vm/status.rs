@@ -2,6 +2,7 @@
 
 use crate::{
     agent::GuestAgent,
+    app::AppHealth,
     migration::Migration,
     replica::{Protection, Replica},
     safety::Origins,
@@ -94,6 +95,9 @@ pub struct VmStatus {
     /// started none. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<GuestAgent>,
+    /// Present if it is an app. Its owner asks the guest every 30 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<AppHealth>,
     /// The load of all its CPUs together, in percent, which the owner measures every 30 seconds. Absent while the
     /// guest is not running, before the second measurement, and while the owner is silent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

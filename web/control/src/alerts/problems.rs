@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 use waifud_api::{
+    app::AppState,
     backup::{BackupStatus, BootTest},
     problem::ProblemCode,
     time::Time,
@@ -25,6 +26,7 @@ use waifud_api::{
 use waifud_consensus::{Role, Status};
 use waifud_model::{
     alert::{Alert, Judge},
+    app::Update,
     backup::Coverage,
     ids::{NodeId, VmId},
     node::Node,
@@ -121,6 +123,7 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
         own.iter().for_each(|vm| all.vm(vm, backups.get(&Some(&vm.name)).copied(), open));
         let situation = Situation::read(control).await?;
         own.iter().for_each(|vm| all.safety(vm, &situation));
+        own.iter().filter(|vm| vm.spec.hardware.is_app).for_each(|vm| all.app(vm));
     }
     control.observer.publish_failovers(all.outlooks);
     let is_mine = |judge: Judge| match judge {
@@ -360,6 +363,23 @@ impl Examination<'_> {
             self.outlooks.insert(vm.id, outlook);
         }
         self.unknown.insert(alert.key());
+    }
+
+    fn app(&mut self, vm: &Vm) {
+        let (judge, name) = (Judge::OwnerOf(vm.id), &vm.name);
+        let health = self.observed.seen(vm.node).and_then(|seen| seen.apps.get(&vm.id)).cloned();
+        let holds = health.as_ref().map(|health| health.state == AppState::Unknown || !health.problems.is_empty());
+        let problems = health.map(|health| health.problems.join("; ")).filter(|all| !all.is_empty());
+        let seen = problems.unwrap_or_else(|| "its guest does not answer".to_owned());
+        let body = format!("{name}: {seen}.\n\nTo do: waifuctl compose ps -n {name}");
+        let condition = AlertCondition { kind: "app_unhealthy", judge, part: "", minutes: 5 };
+        let holds = if vm.desired == Desired::Running { holds } else { Some(false) };
+        self.note(condition, holds, format!("app {name} has a problem"), &body);
+        // Each failure is news, because it names another snapshot.
+        let Some(Update { at, why, .. }) = vm.failed_update() else { return };
+        let body = format!("{name}: {why}.\n\nTo do: mend the cause, then waifuctl compose update -n {name}");
+        let condition = AlertCondition { kind: "app_update_failed", judge, part: &at.0.to_string(), minutes: 0 };
+        self.note(condition, Some(true), format!("the update of app {name} has failed"), &body);
     }
 
     fn safety(&mut self, vm: &Vm, situation: &Situation<'_>) {

@@ -11,6 +11,7 @@ use std::{
 };
 use tokio::sync::watch;
 use waifud_api::{
+    app::AppHealth,
     cluster::StateDigest,
     usage::{NodeUsage, UsageHistory, UsageSpan},
 };
@@ -73,6 +74,9 @@ pub trait Observer: Send + Sync + fmt::Debug {
 
     /// Replaces those of this node.
     fn publish_failovers(&self, _all: BTreeMap<VmId, Outlook>) {}
+
+    /// Replaces or withdraws the health of one of this node's apps.
+    fn publish_app(&self, _vm: VmId, _health: Option<&AppHealth>) {}
 }
 
 /// What a node knows of the guest of a VM that fails over to it.
@@ -137,6 +141,8 @@ pub struct NodeSeen {
     pub silenced: BTreeSet<VmId>,
     /// The addresses that its guests use on bridges.
     pub lan: BTreeMap<VmId, Vec<std::net::IpAddr>>,
+    /// The health of its running apps.
+    pub apps: BTreeMap<VmId, AppHealth>,
     /// The TCP ports that answer in its guests, of those that share a forward.
     pub answers: BTreeMap<VmId, Vec<u16>>,
     /// The further addresses that its guests share with other VMs, and answer for.

@@ -32,6 +32,9 @@ pub trait Snapshots: Send + Sync + fmt::Debug {
         name: Option<SnapshotName>,
     ) -> Result<OwnSnapshot, StorageError>;
 
+    /// Takes a snapshot before a change. It expires like the one that a restore leaves.
+    async fn create_safety(&self, job: Requested) -> Result<OwnSnapshot, StorageError>;
+
     async fn delete(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError>;
 
     /// Makes a snapshot a manual one.

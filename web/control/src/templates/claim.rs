@@ -12,19 +12,17 @@ use crate::{
     ports::{ImportError, draw},
     propose::{self, Author, Done, version_of},
 };
-use std::{num::NonZeroU32, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use waifud_model::{
     checksum::Checksum,
     command::Command,
     ids::TaskId,
     reject::Reject,
-    template::{Claim, DownloadJob, Progress, Publication, Source, TemplateCommand, TemplateVersion},
+    template::{Claim, DownloadJob, Progress, Publication, Source, TemplateCommand, TemplateSettings, TemplateVersion},
 };
 use waifud_tasks::{Kind, Object, Task};
 
-/// How many versions a new template keeps if it is refreshed: enough to go back from a bad one.
-const KEEP: Option<NonZeroU32> = NonZeroU32::new(3);
 /// The image of a version that is younger than this may not be announced yet.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -165,8 +163,12 @@ pub(super) async fn publish(
     version: TemplateVersion,
 ) -> Result<Recorded, ControlError> {
     let image = version.image();
-    let publication =
-        Publication { job: public(job), claim, version, keep: if job.upstream.is_some() { KEEP } else { None } };
+    let publication = Publication {
+        job: public(job),
+        claim,
+        version,
+        keep: if job.upstream.is_some() { TemplateSettings::KEEP_REFRESHED } else { None },
+    };
     let committed =
         author.propose(&control.consensus, Command::Template(TemplateCommand::Publish(Box::new(publication)))).await?;
     control.images.recorded(image).await;

@@ -44,7 +44,9 @@ impl Context {
 
     fn template(&self, name: TemplateName, versions: Vec<wire::TemplateVersion>) -> wire::Template {
         let settings = self.settings.get(&name).cloned().unwrap_or_else(|| TemplateSettings::default_of(name.clone()));
-        let upstream = settings.follows.as_ref().map(|follows| follows.upstream.to_string());
+        let newest = self.versions.iter().map(|(version, _)| version).find(|version| version.template == name);
+        let recipe = newest.filter(|newest| newest.source == Source::Built).map(|_| format!("catalog:{name}"));
+        let upstream = settings.follows.as_ref().map(|follows| follows.upstream.to_string()).or(recipe);
         let sums = settings.follows.filter(|follows| follows.upstream.entry.is_none());
         let sums = sums.and_then(|follows| follows.upstream.location.sums);
         wire::Template { name, versions, upstream, sums, keep: settings.keep, manual_refresh: !settings.auto_refresh }
@@ -69,7 +71,7 @@ impl Context {
             virtual_size: version.virtual_size,
             format: version.format,
             url: match &version.source {
-                Source::Upload => None,
+                Source::Upload | Source::Built => None,
                 Source::Url(url) => Some(public_url(url)),
             },
             nodes,

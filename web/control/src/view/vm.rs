@@ -6,6 +6,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use waifud_api::{
+    app::AppHealth,
     migration::Migration as WireMigration,
     replica::{Protection, Replica as WireReplica},
     safety::Origins,
@@ -194,6 +195,12 @@ pub fn is_down(vm: &Vm, state: VmState) -> bool {
     wanted && state != VmState::of(vm.desired) && state != VmState::Unknown
 }
 
+fn app_health(vm: &Vm, owner: Option<&NodeSeen>) -> AppHealth {
+    let mut health = owner.and_then(|owner| owner.apps.get(&vm.id)).cloned().unwrap_or_default();
+    health.problems.extend(vm.failed_update().map(|_| "its last update has failed".to_owned()));
+    health
+}
+
 /// The observed state of a VM, from what its owner last reported.
 fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
     let report = owner.and_then(|owner| owner.vms.get(&vm.id));
@@ -224,6 +231,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         origins: None,
         restarts: 0,
         agent: None,
+        app: vm.spec.hardware.is_app.then(|| app_health(vm, of_running)),
         cpu_percent: usage.cpu,
         memory_used: usage.memory,
         met: report.map(|report| report.seen_by.iter().collect()).unwrap_or_default(),

@@ -14,7 +14,7 @@ export const added = (version) =>
 /** @param {Api.CatalogEntry} entry @returns {Action} */
 export function addFromCatalog({ name, arch, usable }) {
   const isRunning = store.tasks.some((task) => task.object === `template/${name}`);
-  const obstacle = isRunning ? "It is being downloaded." : usable ? "" : `No node has the instruction set ${arch}.`;
+  const obstacle = isRunning ? "It is being added." : usable ? "" : `No node has the instruction set ${arch}.`;
   return {
     label: "Add",
     name: `Add ${name}`,

@@ -1,6 +1,6 @@
 // The plain settings of a VM as fields: the group, the hint and the control of each.
 import { choiceText, labelOf, OUTSIDE } from "./settings.js";
-import { choices, listOf, macsOn, several, sizeIn, vlansOn, zonePicker } from "./splits.js";
+import { CLOCK_TIME, choices, listOf, macsOn, several, sizeIn, vlansOn, zonePicker } from "./splits.js";
 
 /**
  * What the pickers offer.
@@ -10,6 +10,7 @@ import { choices, listOf, macsOn, several, sizeIn, vlansOn, zonePicker } from ".
  * @property {readonly string[]} vms the names of the others
  * @property {readonly string[]} bridges of its cards
  * @property {readonly string[]} labels the keys of its labels
+ * @property {boolean} [isApp]
  */
 
 /** @typedef {[hint: string, control?: (offer: Offer) => Partial<Field>]} Row */
@@ -19,6 +20,10 @@ const oneOf = (values, labels) => ({ kind: "select", options: choices(values, la
 /** @param {string[]} values @returns {Partial<Field>} */
 const suggesting = (values) => ({ options: choices(values.filter(Boolean)) });
 const rate = () => ({ split: sizeIn("M", "/s") });
+/** Days without a time mean never. @type {Split} */
+const OPTIONAL_TIME = { ...CLOCK_TIME, join: (values) => values[0] && CLOCK_TIME.join(values) };
+/** Only apps have the settings of this group. */
+const FOR_APPS = "Scheduled updates";
 const FAILOVER = { default: "As the safety rules say", manual: "Manual, despite any rule", automatic: "Automatic" };
 
 /** A setting with a few values, or one that is on or off, needs no control here. @type {Record<string, Record<string, Row>>} */
@@ -37,6 +42,13 @@ export const GROUPS = {
     passive: [
       "Its labels then bring it no forwards and no access to other VMs. Firewall rules still apply. A copy is passive at first.",
     ],
+  },
+  [FOR_APPS]: {
+    update_at: [
+      "It then takes newer images, as with Update. The time is in the cluster's time zone; empty means never.",
+      () => ({ split: OPTIONAL_TIME }),
+    ],
+    update_system: ["They then take the newest version of its template too, and restart the VM."],
   },
   "Starting and failover": {
     autostart: [""],
@@ -151,7 +163,7 @@ export function settingFields(settings, textOf, offer) {
   );
   return rows.flatMap(({ group, name, row: [hint, control] }) => {
     const setting = settings.find((one) => one.name === name);
-    if (!setting) return [];
+    if (!setting || (group === FOR_APPS && !offer.isApp)) return [];
     const value = textOf(setting);
     const field = { ...plainField(setting, value), group, hint, ...control?.(offer) };
     if (field.kind === "select" && !field.options?.some((option) => option.value === value))

@@ -27,6 +27,8 @@ const NAMES = {
   net_rate: "network rate",
   vlans: "VLANs on bridges",
   drivers_cd: "CD with drivers",
+  update_at: "time of updates",
+  update_system: "updates of the system",
   cluster_card: "card in the cluster's network",
 };
 
@@ -42,6 +44,8 @@ const LABELS = {
   backup_without: "Back up without",
   outside: "It may reach",
   also_reaches: "It also reaches VMs with",
+  update_at: "Update it at",
+  update_system: "Updates include the system",
 };
 
 /** @type {Record<string, string>} */

@@ -24,6 +24,9 @@ export const sizeIn = (usual, per = "") => ({
   join: ([number, unit]) => (/\d$/.test(number) && unit !== "B" ? number + unit : number),
 });
 
+/** A size with a unit of its own keeps it. @param {string} text */
+export const inGib = (text) => sizeIn("G").join([text.trim(), "G"]);
+
 /** Some of `names` in an order, separated by commas. @param {readonly string[]} names @param {Record<string, string>} [labels] @returns {Split} */
 export const listOf = (names, labels = {}) => ({
   values: (text) => text.split(",").filter(Boolean),

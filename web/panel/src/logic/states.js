@@ -74,6 +74,8 @@ export function vmReason(vm) {
   if (status.state === "crashed") return "The guest has crashed. Its log may show why.";
   if (status.state === "unknown") return `The hypervisor on ${vm.node} does not answer.`;
   if (status.unseen) return "The guest runs, but has not answered at its address for minutes.";
+  if (status.app?.problems?.length) return `Its app has a problem: ${status.app.problems.join("; ")}.`;
+  if (status.app?.state === "down" || status.app?.state === "updating") return `Its app is ${status.app.state}.`;
   return status.doing ? sentence(status.doing) : "";
 }
 

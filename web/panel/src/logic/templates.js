@@ -1,6 +1,12 @@
-// Templates that are installers, and the names of templates.
+// Templates that are installers or for apps, and the names of templates.
 
 export const NO_ISO = "No template is an ISO image. Add one on the page Templates.";
+
+/** The cluster builds it. */
+export const APP_TEMPLATE = "apps";
+
+/** One for a second instruction set has a suffix. @param {Api.Template} template */
+export const isForApps = ({ name }) => /^apps(-arm64|-amd64)?$/.test(name);
 
 /** @param {Api.Template} template */
 export const isIso = (template) => template.versions[0]?.format === "iso";

@@ -2,6 +2,7 @@
 import { filled, refreshTemplate, systemFields, uploadImage } from "../actions/templates.js";
 import { send } from "../api/client.js";
 import { count, moment, size } from "../logic/format.js";
+import { isForApps } from "../logic/templates.js";
 import { go, route } from "../store/route.js";
 import { store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
@@ -96,6 +97,7 @@ function editSettings({ name, keep, manual_refresh }) {
 export default view(html, () => ({
   route,
   template,
+  isForApps,
   editSettings,
   actions: (/** @type {Api.Template} */ shown) => [refreshTemplate(shown), uploadImage(shown.name), remove(shown)],
   versions: table({

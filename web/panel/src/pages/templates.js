@@ -23,7 +23,7 @@ import html from "./templates.html";
 /** @param {string} name @returns {Piece | undefined} */
 function download(name) {
   const task = runningTasks().find(({ object }) => object === `template/${name}`);
-  return task && taskSummary({ ...task, title: "Downloading" });
+  return task && taskSummary({ ...task, title: task.kind === "build" ? "Building" : "Downloading" });
 }
 
 /** @returns {Action} */

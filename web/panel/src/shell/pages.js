@@ -12,6 +12,7 @@ const PAGES = {
   vms: { title: "VMs", load: () => import("../pages/vms/vms.js") },
   "vms/": { title: "VMs", load: () => import("../pages/vm/vm.js") },
   create: { title: "Create a VM", load: () => import("../pages/create/create.js") },
+  "create/": { title: "Create", load: () => import("../pages/create/app.js") },
   import: { title: "Import a VM", load: () => import("../pages/import.js") },
   snapshots: { title: "Snapshots", load: () => import("../pages/snapshots.js") },
   templates: { title: "Templates", load: () => import("../pages/templates.js") },

@@ -21,6 +21,8 @@ const VERBS = {
   verify: "Verifying",
   prune: "Pruning",
   import: "Importing",
+  build: "Building the template",
+  app: "Changing the app",
 };
 
 /** The tasks of the kind `snapshot` that take none, by their detail. @type {Record<string, string>} */
@@ -31,6 +33,15 @@ const SNAPSHOT_VERBS = {
   note: "Editing the note on a snapshot of",
 };
 
+/** The tasks of the kind `app`, by their detail. @type {Record<string, string>} */
+const APP_VERBS = {
+  check: "Checking files for the app",
+  up: "Starting the app",
+  update: "Updating the app",
+  rollback: "Rolling back the app",
+  down: "Stopping the app",
+};
+
 /** @param {string} object such as `vm/web-1` */
 function objectText(object) {
   const [kind, name] = object.split("/");
@@ -39,7 +50,7 @@ function objectText(object) {
 
 /** @param {Api.Task} task */
 export function taskTitle({ kind, detail, object }) {
-  const verb = (kind === "snapshot" && SNAPSHOT_VERBS[detail]) || VERBS[kind] || word(kind);
+  const verb = { snapshot: SNAPSHOT_VERBS, app: APP_VERBS }[kind]?.[detail] || VERBS[kind] || word(kind);
   return `${verb} ${objectText(object)}`;
 }
 

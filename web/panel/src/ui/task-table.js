@@ -20,10 +20,13 @@ async function showLog(task) {
   const history = await read(`/history/${kind}/${name}${query({ limit: "20" })}`);
   const events = history.objects.flatMap((object) => (object.deleted_at ? [] : object.events)).reverse();
   const since = events.filter((event) => !task.started_at || Date.parse(event.at) >= Date.parse(task.started_at));
+  /** @type {[Cell, Cell][]} */
+  const log = (task.log ?? []).map(({ at, text }) => [text, moment(at, store.now)]);
   ask({
     title: task.title,
-    text: since.length ? task.detail : `${task.detail ?? ""} No events have been recorded since it began.`,
-    lines: since.map((event) => [effectText(event), moment(event.at, store.now)]),
+    text:
+      log.length || since.length ? task.detail : `${task.detail ?? ""} No events have been recorded since it began.`,
+    lines: log.concat(since.map((event) => [effectText(event), moment(event.at, store.now)])),
   });
 }
 
@@ -42,6 +45,12 @@ function taskActions(task) {
  * @param {number | undefined} share @param {string} text @returns {Cell}
  */
 const progress = (share, text) => (share === undefined ? text : { text, bar: { allocated: share }, class: "progress" });
+
+/** Work that counts no bytes, such as a build, shows its last message. @param {Running} task @returns {Cell} */
+const taskProgress = ({ done, total, log }) =>
+  done === undefined && log?.length
+    ? { text: log.at(-1)?.text, class: "clamp" }
+    : progress(fraction(done, total), sizeOf(done, total));
 
 const JOB_SHAPES = {
   waiting: "off",
@@ -69,7 +78,7 @@ export const taskList = view(html, () => ({
         title: "Task",
         cell: (task) => ({ text: task.title, href: objectPage(task.object.split("/")[0], task.object.split("/")[1]) }),
       },
-      { title: "Progress", cell: ({ done, total }) => progress(fraction(done, total), sizeOf(done, total)) },
+      { title: "Progress", cell: taskProgress },
       { title: "Node", cell: (task) => task.node },
       { title: "Started by", cell: starter },
       { title: "For", class: "num", cell: (task) => age(task.started_at, store.now) },

@@ -1,6 +1,7 @@
 // Tests the panel with answers that real nodes do not give on demand: markup in every text, missing fields, unknown
 // states, a thousand VMs, and a connection that falls silent.
 import assert from "node:assert/strict";
+import { appSteps } from "./invented/app-steps.mjs";
 import { backupSteps } from "./invented/backup-steps.mjs";
 import { inventCluster, inventVm } from "./invented/data.mjs";
 import { firewallSteps } from "./invented/firewall-steps.mjs";
@@ -207,6 +208,7 @@ const steps = {
   ...safetySteps,
   ...forwardSteps,
   ...firewallSteps,
+  ...appSteps,
 
   async "the chosen theme outlives the page"(page) {
     await page.getByRole("button", { name: "Account and settings" }).click();

@@ -60,7 +60,6 @@ const ASSEMBLED = {
   '@param {"/snapshot-schedules"': ["PUT /snapshot-schedules", "POST /snapshot-schedules/now"],
   "send(method, `/vms/": ["PUT /vms/{name}/replica", "DELETE /vms/{name}/replica"],
   'request("/session", { method: "DELETE" })': ["DELETE /session"],
-  "/exec`, init)": ["POST /vms/{name}/exec"],
   "}/export$": ["GET /vms/{name}/export", "GET /disks/{node}/{file}/export"],
 };
 

@@ -8,7 +8,7 @@ import { CLOCK_TIME, listOf, macsOn, several, sizeIn, vlansOn } from "../../src/
 const SETTINGS = JSON.parse(readFileSync(new URL("../vm-settings.json", import.meta.url)));
 
 test("every setting has a control that is more than an empty line", () => {
-  const offer = { nodes: [], hosts: [], vms: [], bridges: ["br0"], labels: [] };
+  const offer = { nodes: [], hosts: [], vms: [], bridges: ["br0"], labels: [], isApp: true };
   const fields = settingFields(SETTINGS, (setting) => settingText(setting.default), offer);
   const real = fields.filter(({ kind, split, options }) => kind !== "text" || split || options?.length);
   assert.deepEqual(real.map(({ name }) => name).sort(), SETTINGS.map(({ name }) => name).sort());

@@ -20,11 +20,8 @@ use waifud_control::{
 };
 use waifud_model::{
     backup::{BOOTS_WITHIN, Backup, short_id},
-    command::Actor,
     digest::Sha256,
     name::NodeName,
-    scope::Scope,
-    token::Role,
 };
 use waifud_tasks::Kind;
 
@@ -54,14 +51,10 @@ pub(crate) fn no_screen(id: Sha256) -> BackupsError {
     ))
 }
 
-fn as_node(app: &App) -> Caller {
-    Caller { actor: Actor::Node(app.node), role: Role::Operator, scope: Scope::default() }
-}
-
 #[async_trait]
 impl Tester for Parts {
     async fn is_busy(self: Arc<Self>) -> bool {
-        let running = view::task::list(&self, &as_node(&self), TasksQuery::default(), false).await;
+        let running = view::task::list(&self, &Caller::of_node(self.node), TasksQuery::default(), false).await;
         running
             .is_ok_and(|all| all.tasks.iter().any(|task| task.kind == Kind::Verify.name() && task.started_by.is_some()))
     }
@@ -76,7 +69,7 @@ impl Tester for Parts {
 }
 
 async fn run(app: &App, backup: &Backup) -> Result<(), Failure> {
-    let caller = as_node(app);
+    let caller = Caller::of_node(app.node);
     let query = VerifyQuery { boot: true, ..VerifyQuery::default() };
     let plan = plan_trial(app, backup.clone(), None).await?;
     if plan.node == app.name {

@@ -34,6 +34,10 @@ impl Snapshots for NodeStorage {
         self.jobs().await?.create_snapshot(job.vm, job.by, id, name).await.map(snapshot).map_err(failed)
     }
 
+    async fn create_safety(&self, job: Requested) -> Result<OwnSnapshot, StorageError> {
+        self.jobs().await?.create_safety_snapshot(job.vm, job.by).await.map(snapshot).map_err(failed)
+    }
+
     async fn delete(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError> {
         self.jobs().await?.delete_snapshot(job.vm, job.by, id).await.map_err(failed)
     }

@@ -10,7 +10,7 @@ import { hashOf } from "../../logic/password.js";
 import { settingFields, settingText } from "../../logic/setting-fields.js";
 import { choiceText, valueIn } from "../../logic/settings.js";
 import { sizeIn } from "../../logic/splits.js";
-import { isIso, templateLabel } from "../../logic/templates.js";
+import { isForApps, isIso, templateLabel } from "../../logic/templates.js";
 import { recall, remember } from "../../store/preferences.js";
 import { go, route } from "../../store/route.js";
 import { hosts, store, whyNoChange } from "../../store/store.js";
@@ -56,7 +56,8 @@ const OWN_FIELDS = Object.entries({
   labels: "Labels",
 }).map(([name, label]) => ({ name, label }));
 
-const templates = () => [...store.templates].sort((a, b) => Number(isIso(a)) - Number(isIso(b)));
+const templates = () =>
+  store.templates.filter((one) => !isForApps(one)).sort((a, b) => Number(isIso(a)) - Number(isIso(b)));
 const chosen = () => store.templates.find(({ name }) => name === draft.template);
 const installs = () => store.templates.some((template) => template.name === draft.template && isIso(template));
 

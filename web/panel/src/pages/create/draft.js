@@ -3,16 +3,13 @@ import { publicKeys } from "../../logic/keys.js";
 import { labelsText, parseLabels, words } from "../../logic/labels.js";
 import { withPassword } from "../../logic/password.js";
 import { settingValue } from "../../logic/setting-fields.js";
-import { sizeIn } from "../../logic/splits.js";
+import { inGib } from "../../logic/splits.js";
 
 export const SIZES = [
   { id: "usual", title: "Default", text: "What its system needs", disk: 0 },
   { id: "medium", title: "Medium", text: "2 CPUs, 4 GiB, 20 GiB", cpus: 2, memory: "4G", disk: 20 },
   { id: "large", title: "Large", text: "4 CPUs, 8 GiB, 40 GiB", cpus: 4, memory: "8G", disk: 40 },
 ];
-
-/** A size with a unit of its own keeps it. @param {string} text */
-const inGib = (text) => sizeIn("G").join([text.trim(), "G"]);
 
 export function emptyDraft() {
   return {

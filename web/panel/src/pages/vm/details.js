@@ -22,6 +22,7 @@ import { summaryTab } from "./summary.js";
 /** @type {{id: string, title: string, load(): Promise<(vm: () => Vm) => View>}[]} */
 const TABS = [
   { id: "", title: "Summary", load: async () => summaryTab },
+  { id: "app", title: "App", load: async () => (await import("./app.js")).appTab },
   { id: "console", title: "Console", load: async () => (await import("./consoles.js")).consoleTab("console") },
   { id: "screen", title: "Screen", load: async () => (await import("./consoles.js")).consoleTab("screen") },
   { id: "hardware", title: "Hardware", load: async () => (await import("./hardware.js")).hardwareTab },
@@ -33,8 +34,6 @@ const TABS = [
 ];
 
 const loadMenu = () => import("./menu.js");
-
-const currentTab = () => TABS.find(({ id }) => id === route.parts[2]) ?? TABS[0];
 
 /** @param {Vm} first the VM when the page was opened; it stands in during the moment after its deletion */
 export function details(first) {
@@ -50,11 +49,13 @@ export function details(first) {
       (brief, full) =>
         full?.id === brief.id && full.generation >= brief.generation && !whole.problem ? completeVm(full) : brief,
     );
+    const tabs = () => TABS.filter(({ id }) => id !== "app" || listed().status.app);
+    const currentTab = () => tabs().find(({ id }) => id === route.parts[2]) ?? TABS[0];
     const menu = Alpine.reactive({ shown: /** @type {View | false} */ (false) });
     return {
       vm,
       menu,
-      tabs: TABS,
+      tabs,
       currentTab,
       tab: memo(
         () => [currentTab()],

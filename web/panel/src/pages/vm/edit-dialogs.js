@@ -120,6 +120,7 @@ export function askForSettings(vm) {
     vms: store.vms.map(({ name }) => name).filter((name) => name !== vm.name),
     bridges: vm.bridges,
     labels: Object.keys(vm.labels),
+    isApp: Boolean(vm.status.app),
   });
   for (const field of fields) if (["failover", "max_loss"].includes(field.name) && canFailOver(vm)) field.group = "";
   fields.splice(1, 0, {

@@ -61,9 +61,10 @@ export async function showFile(vm) {
   const fields = Object.fromEntries(Object.entries(all).filter(([, value]) => !isEmpty(value)));
   const every = ownInterval(vm);
   fields.replica_every = every && `${every}s`;
+  const stack = vm.status.app ? " For the files of its stack too, use waifuctl export --with-user-data." : "";
   ask({
     title: `${vm.name} as a file`,
-    text: "waifuctl apply creates or changes a VM from it. It describes the VM, and has none of its data.",
+    text: `waifuctl apply creates or changes a VM from it. It describes the VM, and has none of its data.${stack}`,
     copies: [{ what: "file", text: asFile({ ...fields, start: vm.desired !== "stopped" }) }],
   });
 }

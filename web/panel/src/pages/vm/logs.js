@@ -1,14 +1,13 @@
 // The serial log of a guest as plain text. It follows new output, and stays at the end unless the user scrolls up.
 import Alpine from "@alpinejs/csp";
 import { problemOf, request } from "../../api/client.js";
-import { plainText } from "../../logic/plain-text.js";
 import { missingRight } from "../../logic/rights.js";
 import { store } from "../../store/store.js";
+import { appended, showLog } from "../../ui/log-box.js";
 import { view } from "../../ui/view.js";
 import html from "./logs.html";
 
 const LINES = 2000;
-const CHARACTERS_MAX = 400_000;
 const RETRY_AFTER = 3000;
 
 /** @param {() => Vm} vm */
@@ -20,12 +19,8 @@ export function logsTab(vm) {
     let reading = new AbortController();
     life.signal.addEventListener("abort", () => reading.abort());
 
-    /** @param {string} output */
-    function show(output) {
-      const isAtEnd = box.scrollTop + box.clientHeight >= box.scrollHeight - 40;
-      box.textContent = plainText(output) || "The guest has written nothing to its serial port.";
-      if (isAtEnd) box.scrollTop = box.scrollHeight;
-    }
+    const show = (/** @type {string} */ output) =>
+      showLog(box, output, "The guest has written nothing to its serial port.");
 
     /** @param {AbortSignal} signal */
     async function follow(signal) {
@@ -38,7 +33,7 @@ export function logsTab(vm) {
       log.problem = undefined;
       show(output);
       for (let part = await reader.read(); !part.done; part = await reader.read()) {
-        output = (output + part.value).slice(-CHARACTERS_MAX);
+        output = appended(output, part.value);
         show(output);
       }
     }

@@ -1,6 +1,7 @@
 // An invented cluster, as the answers of the API by path. It shows what three small real nodes cannot: many VMs, a
 // silent node, a failed VM, running tasks and an hour of usage.
 import { readFileSync } from "node:fs";
+import { inventApp } from "./apps.mjs";
 import { inventBackups } from "./backups.mjs";
 import { inventFirewall } from "./firewall.mjs";
 import { inventForwards } from "./forwards.mjs";
@@ -274,6 +275,7 @@ export function inventCluster(count = NAMES.length) {
     },
     "/net/peers": [{ name: "laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
     "/net/forwards": inventForwards(vms),
+    ...inventApp(vms, ago),
     ...inventFirewall(vms, ago),
     ...inventBackups(vms, ago),
     ...inventReplicas(vms, ago),

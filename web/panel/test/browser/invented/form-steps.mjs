@@ -40,7 +40,9 @@ export const formSteps = {
     await open(page, cluster, "/vms/shop-web-1");
     await button(page, "Edit settings…").click();
     await unfold(dialog(page));
-    for (const { name } of cluster.answers["/schema/vm-settings"]) await page.locator(`#field-${name}`).waitFor();
+    // Only apps have the others.
+    const settings = cluster.answers["/schema/vm-settings"].filter(({ name }) => !name.startsWith("update_"));
+    for (const { name } of settings) await page.locator(`#field-${name}`).waitFor();
     await inspect(page);
     const values = {
       "Start after": { option: "wiki" },

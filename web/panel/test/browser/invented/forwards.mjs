@@ -23,5 +23,6 @@ export function inventForwards(all) {
       ...held("192.0.2.50", "kaki"),
     },
     { opening: "192.0.2.51", ...held("192.0.2.51", "kaki"), ...toVm("mail") },
+    { opening: "8000/tcp", ports: "8000/tcp", addresses: HOSTS, ...toVm("paperless") },
   ].map((forward, index) => ({ id: `f${index}`, ...forward }));
 }

@@ -1,11 +1,14 @@
 // Every page of the invented cluster: its name, its path, and a text that appears when it is complete.
 
 const VM = "/vms/shop-web-1";
+const APP = "/vms/paperless/app";
 
 export const PAGES = [
   ["overview", "/", "shop-db-1 failed"],
   ["vms", "/vms", "shop-web-1"],
   ["create", "/create", "It would run on"],
+  ["create-app", "/create/app", "What an app is"],
+  ["app", APP, "ready to accept"],
   ["vm", VM, /peak [\d.]+ MiB/],
   ["replica-stale", "/vms/dns-1", "The last round failed"],
   ["replica-silent", "/vms/nextcloud", "Fail over…"],
@@ -43,6 +46,10 @@ export const DIALOGS = [
   ["vm-settings", VM, "Edit settings…"],
   ["vm-upgrade", `${VM}/hardware`, "Upgrade the hardware"],
   ["vm-copy", VM, "More actions", "Copy…"],
+  ["app-update", APP, "Update…"],
+  ["app-rollback", APP, "Roll back…"],
+  ["app-files", APP, "Files…", "Show the changes"],
+  ["app-down", APP, "Down…"],
   ["forward-vm", VM, "Add a forward…"],
   ["forward-menu", "/network", "Add a forward…"],
   ["forward-labels", "/network", "Add a forward…", "To VMs by label…"],

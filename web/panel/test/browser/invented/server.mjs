@@ -1,7 +1,8 @@
-// Serves dist/ on localhost with the answers of an invented cluster. It answers dry runs, and refuses every change.
+// Serves dist/ on localhost with the answers of an invented cluster. It answers dry runs and streams of lines, and refuses every other change.
 import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { extname } from "node:path";
+import { json } from "node:stream/consumers";
 
 const DIST = new URL("../../../dist", import.meta.url).pathname;
 const TYPES = { ".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml" };
@@ -31,7 +32,7 @@ export async function serve(answers, port = 0) {
     for (const stream of streams) stream.write(`event: ${name}\ndata: ${JSON.stringify(data)}\n\n`);
   };
   const cluster = { answers, emit, isSilent: false };
-  const server = createServer((request, response) => {
+  const server = createServer(async (request, response) => {
     const { pathname, search, searchParams } = new URL(request.url, "http://localhost");
     if (!pathname.startsWith("/api/v1/")) return sendFile(pathname, response);
     if (cluster.isSilent) return;
@@ -43,9 +44,10 @@ export async function serve(answers, port = 0) {
     const path = pathname.slice("/api/v1".length);
     const name = searchParams.has("dry_run") || request.method !== "GET" ? `${request.method} ${path}` : path;
     let answer = cluster.answers[name + search] ?? find(cluster.answers, name);
+    if (typeof answer === "function") answer = answer(await json(request));
     if (name === "/net/forwards" && searchParams.has("vm"))
       answer = answer?.filter(({ vms }) => vms.some((vm) => vm.name === searchParams.get("vm")));
-    if (answer && (request.method === "GET" || searchParams.has("dry_run"))) {
+    if (answer && (request.method === "GET" || searchParams.has("dry_run") || typeof answer === "string")) {
       return response.end(typeof answer === "string" ? answer : JSON.stringify(answer));
     }
     const problem = { code: "not_allowed", detail: "this cluster is invented, and cannot do that" };
