@@ -77,7 +77,7 @@ fn tip(error: &clap::Error, words: &[String], tree: &Command) -> Option<String> 
     match (error.kind(), path.as_slice()) {
         (ErrorKind::MissingRequiredArgument, [command @ ("create" | "run")]) if lacks_only_image(error) => {
             Some(match *command {
-                "create" => "that option is for a container; to open a port of another VM, use '--forward'".to_owned(),
+                "create" => "that option needs --image; to open a port of another VM, use '--forward'".to_owned(),
                 _ => {
                     "that option is for a container; with a template, put 'env KEY=VALUE' before the command".to_owned()
                 }

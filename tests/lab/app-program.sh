@@ -171,7 +171,7 @@ configs: {inline: {content: first}}" > other.yaml
 		and (.services[2] | .name == "web" and .ports == ["8080:80/tcp"] and (.since | fromdate) <= now)'
 	no_changes "$options | del(.origin)" && holds '.origin == "laptop:/shop" and .ports_before == ["8080/tcp"]'
 	does start
-	does app files && holds '.origin == "laptop:/shop" and .files["../shared/file"] == "near\n" and .left_out == ["site/link"] and .registries == null'
+	does app files && holds '.origin == "laptop:/shop" and .files["../shared/file"] == "near\n" and .left_out == ["site/link"] and all(.registries[]; .auth == null)'
 
 	other=$(ids other) inode=$(stat --format %i "$work/disk/srv/app/single")
 	echo guest > "$work/disk/srv/app/site/with space"

@@ -9,10 +9,14 @@ api() { # PATH...
 }
 post() { call --output /dev/null --header 'Content-Type: application/json' --data "${2:-}" "http://docker$1"; }
 
+# Compose 2.26 begins each line of a log with a terminal's code for erasing it, whatever its options are.
+unerased() { awk '{ sub(/^\033\[2K/, ""); print; fflush() }'; }
+
 await_docker() {
 	local deadline=$(($(date +%s) + 240))
 	until [ -S /run/docker.sock ] && patience=30 api /_ping > /dev/null 2>&1; do
-		[ "$(date +%s)" -lt $deadline ] || fail 'Docker has not started in the VM' 'waifuctl logs NAME'
+		# Nobody repeats a boot that has given up.
+		[ "$verb" = boot ] || [ "$verb" = revive ] || [ "$(date +%s)" -lt $deadline ] || fail 'Docker has not started in the VM' 'waifuctl logs NAME'
 		sleep 0.5
 	done
 }

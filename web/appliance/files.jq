@@ -91,8 +91,9 @@ def while_writing($before; $installation):
 def sent: .entries // {} | to_entries[] | select(.value.dropped | not);
 
 # The last request with the present texts. The input is objects from paths to texts.
-def exported($stack; $record):
+def exported($stack; $record; $registries):
   (reduce inputs as $some ({}; . + $some) | with_entries(select(.value | contains("\ufffd") or (split("\u0000") | length > 1) | not))) as $texts
   | $stack.request + {
+      registries: ($registries // {} | map_values(select(.auth == null))),
       files: ($texts | with_entries(.key |= relative)),
       left_out: [$record | sent | select(.value.kind != "directory" and $texts[.key] == null).key | relative]};

@@ -89,7 +89,11 @@ prepare() {
 trim() {
 	group=/sys/fs/cgroup/system
 	await_ready
+	used=0
 	while sleep 20; do
+		# Only after a quiet time. On a slow CPU, a program that loses its pages every 20 seconds never ends.
+		before=$used used=$(sed -n 's/^usage_usec //p' $group/cpu.stat)
+		[ $((used - before)) -lt 2000000 ] || continue
 		[ -e /run/app/booted ] && flock -n /run/app/lock true || continue
 		cached=$(sed -n 's/^file //p' $group/memory.stat)
 		[ "$cached" -gt $((64 * 1048576)) ] || continue

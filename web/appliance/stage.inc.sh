@@ -133,6 +133,7 @@ files() {
 		if [ ! -L "$path" ] && [ -f "$path" ]; then printf '%s\n' "$path"; fi
 	done | each sh -c 'find "$@" -size -1048577c' - | while IFS= read -r path; do printf '%s\0' --rawfile "$path" "$path"; done |
 		xargs -0 -r -x -n 60 jq -nc '$ARGS.named' |
-		query files -n --slurpfile stack "$stack" --slurpfile record "$state/files.json" 'exported($stack[0]; $record[0])' >&3
+		query files -n --slurpfile stack "$stack" --slurpfile record "$state/files.json" \
+			--slurpfile registries "$(stored registries.json)" 'exported($stack[0]; $record[0]; $registries[0])' >&3
 	: > "$tmp/answer"
 }

@@ -19,6 +19,7 @@ use waifud_api::{
     app::{AppPlan, AppUp},
     exit::Exit,
 };
+use waifud_common::text::decode_lossy;
 use waifud_model::name::VmName;
 
 /// In the order in which Compose looks for them.
@@ -128,7 +129,7 @@ impl Source {
         let default = Some(dir.join(".env")).filter(|file| self.env_files.is_empty() && file.is_file());
         for file in self.env_files.iter().chain(&default) {
             let bytes = fs::read(self.absolute(file)?).map_err(fault(file))?;
-            for (key, value) in strings::of_env_file(&String::from_utf8_lossy(&bytes)) {
+            for (key, value) in strings::of_env_file(&decode_lossy(&bytes)) {
                 let value =
                     strings::expand(&value, &mut |name| value_of(name, &self.environment).or(value_of(name, &all)));
                 all.insert(key, value);
@@ -168,7 +169,7 @@ impl Source {
         let variables = self.variables_in(dir)?;
         let mut names = vec![dir.file_name().map(|name| name.to_string_lossy().into_owned())];
         for file in &files {
-            let name = strings::of_yaml(&fs::read_to_string(file).map_err(fault(file))?).name;
+            let name = strings::of_yaml(&decode_lossy(&fs::read(file).map_err(fault(file))?)).name;
             names.push(name.map(|name| strings::expand(&name, &mut |key| variables.get(key).cloned())));
         }
         names.push(variables.get("COMPOSE_PROJECT_NAME").cloned());
@@ -238,7 +239,7 @@ impl Project {
         };
         while let Some(file) = waiting.pop() {
             let bytes = fs::read(&file).map_err(fault(&file))?;
-            let found = strings::of_yaml(&String::from_utf8_lossy(&bytes)).values;
+            let found = strings::of_yaml(&decode_lossy(&bytes)).values;
             let mut texts: Vec<_> = found.iter().map(|text| strings::expand(text, &mut value)).collect();
             if source.env_files.is_empty() || file.parent() != Some(dir) {
                 texts.push(".env".to_owned());

@@ -37,7 +37,8 @@ pub(super) async fn create(
     let request = create_args::in_scope(&context.value(context.client.session().await?), request, chooses_outside)?;
     let template = &request.template.name;
     if dry_run {
-        context.hint("a new VM would be created; only that can check the stack");
+        context
+            .hint("a new VM would be created. The files, images and ports were NOT checked, because only that VM can");
         if !app::has_template(context, template).await? {
             context.hint(&format!("the cluster would first build the template {template}"));
             return Ok(None);

@@ -14,9 +14,11 @@ pub(crate) fn reasons(placement: &Placement) -> String {
 }
 
 pub(crate) fn preview(preview: &PlacementPreview, style: &Style) -> Details {
+    let disks = preview.hardware.iter().flat_map(|hardware| &hardware.disks);
     Details::default()
         .with("node", &preview.placement.node)
         .with("because", reasons(&preview.placement))
         .with("template", format!("{}@{}", preview.template.name, style.digest(preview.template.version)))
         .with("disk", style.size(preview.disk))
+        .with_each("disks", disks.map(|(name, size)| format!("{name}: {}", style.size(*size))))
 }

@@ -96,7 +96,7 @@ impl Site {
     /// Runs a script of the user, which must succeed, and returns its stdout.
     fn run(&self, script: &str) -> Result<String> {
         print_measurement(&format!("{:4} s: {script}", self.began.elapsed().as_secs()));
-        self.quietly(script).inspect_err(|error| print_measurement(&format!("{error:#}")))
+        self.quietly(script)
     }
 
     fn spawn(&self, script: &str) -> Result<Process> {
@@ -134,13 +134,5 @@ impl Drop for Site {
             let script = format!("exec 2>&1; waifuctl show {name}; timeout 60 waifuctl compose logs -n {name}");
             print_measurement(&format!("--- {name} ---\n{serial}\n{:?}", self.quietly(&script)));
         }
-        // HOLD
-        if std::env::var_os("WALK_HOLD").is_some() {
-            print_measurement(&format!("HOLD {} {:?}", self.machine().pid(), self.shell("")));
-            while std::path::Path::new("/var/tmp/walk/hold").exists() {
-                std::thread::sleep(Duration::from_secs(1));
-            }
-        }
-        // END
     }
 }

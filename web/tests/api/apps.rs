@@ -253,7 +253,9 @@ async fn bad_update_goes_back_and_leaks_no_output() {
         stopping the stack
         taking a snapshot
         waiting until the new stack is healthy
+        web is unhealthy
         rolling back images and data
+        booting the old stack
         waiting for the old stack
         the update of shop has failed: web is unhealthy; images and data went back, and what that discarded is in snapshot before-2
     "#]]

@@ -67,7 +67,9 @@ pub(crate) struct Args {
 
 fn adapt(arg: Arg) -> Arg {
     match arg.get_id().as_str() {
-        "name" => arg.help("Name of the app [default: that of the Compose project, or of its directory]"),
+        "name" => {
+            arg.short_alias('p').help("Name of the app [default: that of the Compose project, or of its directory]")
+        }
         "env" => arg.help("Variable for the Compose files; KEY alone takes its value from the environment"),
         "env_file" => arg.help("File with such variables; may be given several times [default: .env]"),
         "memory" => arg.help("Memory: 512M, 4G [default: 1G]"),

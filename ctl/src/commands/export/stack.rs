@@ -11,6 +11,8 @@ use waifud_api::{
 };
 use waifud_model::observed::VmState;
 
+const FIELDS: [&str; 6] = ["files", "compose_files", "env_files", "profiles", "variables", "registries"];
+
 /// What the guest's program prints.
 #[derive(Deserialize)]
 struct Files {
@@ -78,6 +80,6 @@ async fn read(context: &Context, vm: &Vm) -> Result<(ComposeDocument, Vec<String
     let invalid = |_| failed("the guest's answer could not be parsed".to_owned());
     let Files { left_out, mut fields } = serde_json::from_slice(&json).map_err(invalid)?;
     // The guest must not name a `path`: `apply` would send it the files there.
-    fields.retain(|name, _| ["files", "compose_files", "env_files", "profiles", "variables"].contains(&name.as_str()));
+    fields.retain(|name, _| FIELDS.contains(&name.as_str()));
     Ok((serde_json::from_value(fields.into()).map_err(invalid)?, left_out))
 }

@@ -12,7 +12,7 @@ use waifud_api::{
 use waifud_backup::{BackupError, Entry, Kind, Place, Tree};
 use waifud_control::ports::Upload;
 use waifud_hypervisor::Accel;
-use waifud_model::{backup::Backup, size::ByteSize, time::Timestamp};
+use waifud_model::{app::DATA_DISK, backup::Backup, size::ByteSize, time::Timestamp};
 
 /// The size of the pieces in which a file is sent, and how many may wait for a slow client.
 const PIECE: usize = 256 << 10;
@@ -84,7 +84,13 @@ impl Backups {
     }
 
     async fn opener(&self, backup: &Backup, query: &BackupFileQuery) -> Result<Open> {
-        let file = catalog::disk_file(query.disk.as_ref());
+        let of_app = DATA_DISK.parse().ok().filter(|name| backup.disks.contains_key(&catalog::disk_file(Some(name))));
+        let disk = match &query.disk {
+            // The root disk of an app has only its template.
+            None if of_app.is_some() && self.describe(backup).await?.0.spec.hardware.is_app => of_app,
+            named => named.clone(),
+        };
+        let file = catalog::disk_file(disk.as_ref());
         if !backup.disks.contains_key(&file) {
             let known = Vec::from_iter(backup.disks.keys().filter_map(|file| catalog::data_disk(file)));
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
@@ -92,8 +98,7 @@ impl Backups {
         }
         let repository = self.repository(&self.target(&backup.target).await?).await?;
         let id = backup.id.to_string();
-        let place =
-            Place { partition: query.partition, volume: query.volume.clone(), is_on_data_disk: query.disk.is_some() };
+        let place = Place { partition: query.partition, volume: query.volume.clone(), is_on_data_disk: disk.is_some() };
         let readers = self.readers.clone();
         let emulate = *self.node.domains.accel.borrow() == Accel::Tcg;
         Ok(Box::new(move || repository.files(&id, &file)?.open(&place, &readers, emulate)))

@@ -56,6 +56,7 @@ impl Jobs {
     /// Takes a temporary snapshot and opens its disks. It stays until the place is dropped.
     pub(crate) async fn lend(&self, vm: VmId, target: &TargetName, task: &Task) -> Result<(Moment, Place)> {
         let job = &self.job(vm, task);
+        self.await_update(job).await?;
         let lease = job.start(Work::Backup).await?;
         let turn = self.turn(job).await?;
         self.merge_before_reading(job).await;

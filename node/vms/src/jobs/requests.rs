@@ -13,13 +13,16 @@ use waifud_model::{
     ids::{SnapshotId, VmId},
     name::SnapshotName,
     storage::DiskSet,
-    vm::Vm,
+    vm::{Desired, Vm},
 };
 use waifud_storage::volumes::{Snapshot, SnapshotKind, Volumes as _};
 use waifud_tasks::{Kind, Task};
 
 /// After this time a request goes on, because the end of a move may wait for the room that deleting a snapshot frees.
 const MOVE_ENDS_WITHIN: Duration = Duration::from_secs(20);
+
+/// Without a quorum, an update has no end.
+const UPDATE_ENDS_WITHIN: Duration = Duration::from_hours(1);
 
 impl Jobs {
     /// Takes a snapshot, unless the VM has one with this id.
@@ -73,6 +76,9 @@ impl Jobs {
             job.task.cancellable(self.pools.copy_snapshot(vm, &snapshot, to)).await??;
             Ok(snapshot.disks)
         };
+        if from.is_none() {
+            self.await_update(&job).await?;
+        }
         let copied = self.in_turn(&job, copy).await;
         if copied.is_err() {
             self.pools.remove(to).await?;
@@ -95,6 +101,18 @@ impl Jobs {
             Some(id) => Ok(self.pools.snapshot(job.vm, id).await?),
             None => self.take(job, Wanted::new(SnapshotKind::Temporary)).await,
         }
+    }
+
+    /// Waits while an app tries a new stack, whose data may be damaged and then discarded. The caller has no place in the
+    /// queue yet, because a rollback needs one.
+    pub(super) async fn await_update(&self, job: &Job) -> Result<()> {
+        let until = Instant::now() + UPDATE_ENDS_WITHIN;
+        let is_trying = |vm: Vm| vm.open_update().is_some() && vm.desired == Desired::Running;
+        while is_trying(self.record(job.vm).await?) && Instant::now() < until {
+            job.task.log("waiting for the end of the app's update");
+            job.task.cancellable(sleep(AGAIN)).await?;
+        }
+        Ok(())
     }
 
     /// Waits for a request's turn. It lets the end of a move go first: the record shows that a move is undone before its source

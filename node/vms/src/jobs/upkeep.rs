@@ -135,13 +135,15 @@ impl Jobs {
 
     async fn follow_schedule(&self, vm: VmId) -> Result<()> {
         let schedules = self.consensus.read(|view| view.all_schedules()).await?;
-        let Some(rule) = schedules.of_snapshots(&self.record(vm).await?) else { return Ok(()) };
+        let record = self.record(vm).await?;
+        let Some(rule) = schedules.of_snapshots(&record) else { return Ok(()) };
         let all = self.pools.snapshots(vm).await?;
         let now = SystemClock.now();
         let is_costly = !retention::beyond(&all, &rule.keep, None).is_empty();
         let keep = &self.rule_in_force(Series { vm: Some(vm), target: None }, rule.keep.clone(), is_costly).await?;
         let mut taken = Ok(());
-        if retention::is_due(&all, &rule, now) {
+        // The snapshot before an update stands in for this one, until the new stack has passed.
+        if retention::is_due(&all, &rule, now) && record.open_update().is_none() {
             let job = self.begin(vm, Kind::Snapshot, format!("every {}", rule.every), None);
             let take = async {
                 // A VM whose pass waits for an image must not hold up the others.

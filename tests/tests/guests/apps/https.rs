@@ -79,8 +79,10 @@ fn start_nas(site: &Site, targets: &BackupTargets) -> Result<Process> {
     ensure!(nas.is_running(), "{}", nas.log());
 
     let backups = targets.text("nas");
-    let fstab =
-        format!("echo '{NAS}:/backups {backups} nfs' > /run/waifud/fstab; mount --bind /run/waifud/fstab /etc/fstab");
+    let fstab = format!(
+        "mkdir {backups}; mount --bind {backups} {backups}
+         echo '{NAS}:/backups {backups} nfs' > /run/waifud/fstab; mount --bind /run/waifud/fstab /etc/fstab"
+    );
     site.cluster.host(1).exec("sh", ["-ec", &fstab])?;
     site.run(&format!("waifuctl backup target add nas {backups} --yes"))?;
     site.prints("waifuctl net storage list", NAS)?;

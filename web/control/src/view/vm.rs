@@ -6,7 +6,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use waifud_api::{
-    app::AppHealth,
+    app::{AppHealth, AppState},
     migration::Migration as WireMigration,
     replica::{Protection, Replica as WireReplica},
     safety::Origins,
@@ -197,6 +197,9 @@ pub fn is_down(vm: &Vm, state: VmState) -> bool {
 
 fn app_health(vm: &Vm, owner: Option<&NodeSeen>) -> AppHealth {
     let mut health = owner.and_then(|owner| owner.apps.get(&vm.id)).cloned().unwrap_or_default();
+    if vm.open_update().is_some() {
+        health.state = AppState::Updating;
+    }
     health.problems.extend(vm.failed_update().map(|_| "its last update has failed".to_owned()));
     health
 }

@@ -83,6 +83,11 @@ async fn add(job: &Job, forward: &Forward, query: ForwardCreateQuery) -> Result<
                 "give the app a free address of the LAN: waifuctl compose up --at ADDRESS; or publish another port";
             problem = problem.with_remedy(remedy);
         }
+        if problem.code == ProblemCode::NotAllowed {
+            let grant = at.map(|at| at.to_string()).or(ports.map(|ports| ports.outer.to_string())).unwrap_or_default();
+            problem = problem
+                .with_remedy(format!("publish a port that the token lists, or ask for one with --forward {grant}"));
+        }
         Failure::Forwarded(Box::new(problem))
     })
 }

@@ -149,6 +149,7 @@ pub(super) async fn finish(job: &mut Job, update: &Update, image: Option<ImageRe
             }
             Trial::Failed(reason) => why = reason,
         }
+        job.warn(why.clone());
         if let Err(obstacle) = go_back(job, update).await? {
             let why = format!("{why}; the new stack stays, because {obstacle}");
             let failed =
@@ -157,12 +158,14 @@ pub(super) async fn finish(job: &mut Job, update: &Update, image: Option<ImageRe
         }
     }
     // The snapshot with the discarded data exists once the guest has stopped.
+    job.step("booting the old stack");
     let old = job.reach().await?;
     let why = format!("{why}; images and data went back{}", discarded(job).await?);
-    if old.is_ok() {
-        await_old(job, update.within).await?;
+    let failed = fail(job, update, UpdatePhase::RolledBack, why, format!("waifuctl compose ps -n {name}")).await;
+    if old.is_ok() && !await_old(job, update.within).await.is_ok_and(|state| state == AppState::Healthy) {
+        job.warn("the old stack is not healthy yet".to_owned());
     }
-    fail(job, update, UpdatePhase::RolledBack, why, format!("waifuctl compose ps -n {name}")).await
+    failed
 }
 
 enum Trial {

@@ -146,7 +146,10 @@ async fn finish(job: &mut Job) -> Result<String, Failure> {
 async fn scheduled(job: &mut Job) -> Result<String, Failure> {
     let (before, system) = (job.vm.history.update.clone(), job.vm.spec.update_system && !job.vm.spec.protected);
     let ended = update::run(job, system, HEALTHY_WITHIN).await;
-    if let Err(failure) = &ended {
+    // After a move, which cancels it, the new owner begins again.
+    if let Err(failure) = &ended
+        && !job.task.is_cancelled()
+    {
         job.reread().await?;
         if job.vm.history.update == before {
             let (at, phase) = (job.app.clock.now(), UpdatePhase::Failed);
@@ -192,8 +195,15 @@ pub(crate) async fn findings(app: &App, scope: &Scope) -> Result<Vec<Finding>, F
     for vm in own(app).await?.into_iter().filter(|vm| scope.has(&vm.spec.labels)) {
         let (name, image) = (&vm.name, vm.spec.image.clone());
         let mut warn = |seen, means, remedy| found.push(Finding::warning(Check::Apps, seen, means, remedy));
-        let problems =
-            app.observed().seen(app.node).and_then(|seen| seen.apps.get(&vm.id).cloned()).unwrap_or_default().problems;
+        let health = app.observed().seen(app.node).and_then(|seen| seen.apps.get(&vm.id).cloned());
+        if health.as_ref().is_some_and(|health| health.state == AppState::Unknown) {
+            warn(
+                format!("the guest of {name} does not answer"),
+                "its stack may be down",
+                format!("waifuctl logs {name}"),
+            );
+        }
+        let problems = health.unwrap_or_default().problems;
         if !problems.is_empty() {
             let seen = format!("{name}: {}", problems.join("; "));
             warn(seen, "its clients may get errors", format!("waifuctl compose logs -n {name}"));
