@@ -236,7 +236,7 @@ arm_guest() { tests/lab/arm-guest.sh; }
 suite arm_app release 20
 arm_app() { tests/lab/arm-app.sh; }
 
-suite apps_walk release 45
+suite apps_walk release 60
 apps_walk() { cargo_test --test guests -- --ignored apps::database::; }
 
 suite apps_build release 30

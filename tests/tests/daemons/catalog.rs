@@ -46,7 +46,10 @@ async fn every_stock_layout_is_checked_and_can_be_added() -> Result<()> {
         None => line.replace("https://", &server.url("")),
     });
     fs::write(cluster.host(1).path(FILE), mirrored.collect::<Vec<_>>().join("\r\n"))?;
-    for entry in cluster.client(1).catalog().await?.value {
+    let mut entries = cluster.client(1).catalog().await?.value;
+    // It is built, and has no file on a server.
+    entries.retain(|entry| entry.name.as_str() != "apps");
+    for entry in entries {
         assert_eq!(entry.origin, "file", "{entry:?}");
         ["9", "10"].into_iter().try_for_each(|number| publish(server, &entry, number))?;
     }

@@ -28,8 +28,9 @@ async fn first_app_has_its_template_built() -> Result<()> {
         "waifuctl template add debian-13 --file {}; waifuctl cluster cloud-init edit --user-data defaults; waifuctl node cordon n1",
         debian.display()
     ))?;
-    let said = site.run("waifuctl compose up -n web --insecure-registry REGISTRY --timeout 1h 2>&1")?;
-    assert!(said.contains("Packing the image"), "{said}");
+    site.run("waifuctl compose up -n web --insecure-registry REGISTRY --timeout 1h")?;
+    let tasks = site.run("waifuctl task list --all -o json")?;
+    assert!(tasks.contains("Packing the image"), "{tasks}");
     assert_eq!(site.page("http://192.0.2.1/")?, "page");
     assert_eq!(site.run("waifuctl list -o name")?, "web");
     let template = site.run("waifuctl template show apps -o json")?;
