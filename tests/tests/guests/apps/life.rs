@@ -132,7 +132,7 @@ fn refused_file_leaves_nothing(site: &Site) -> Result<()> {
 fn one_image_needs_no_file(site: &Site) -> Result<()> {
     let image = "--image REGISTRY/web --insecure-registry REGISTRY";
     site.run(&format!("waifuctl create -n wiki {image} -e WORD=hello -v data:/srv -p 8082:80"))?;
-    site.run("waifuctl compose exec -n wiki wiki -- sh -c 'echo $WORD > /srv/index.html'")?;
+    site.run("waifuctl compose exec -n wiki web -- sh -c 'echo $WORD > /srv/index.html'")?;
     assert_eq!(site.run(&fetch("http://192.0.2.1:8082/"))?, "hello");
     site.run("waifuctl delete wiki --now --yes")?;
     let run = format!(
