@@ -453,6 +453,7 @@ interrupted_verbs_are_mended() {
 
 run_passes_input_and_exit_code() {
 	does app registries <<< "{\"$registry\": {\"insecure\": true}}"
+	[ -z "$answer" ] || die "registries has printed $answer"
 	echo home > "$work/disk/root/file"
 	answer=$(echo input | app run $web -e 'A=b c' -- sh -c 'cat - /root/file; echo "$A" "$@"; exit 7' - -- x) || answer+=" $?"
 	same "$answer" $'input\nhome\nb c -- x 7'
