@@ -124,7 +124,7 @@ impl fmt::Debug for Registry {
 pub enum AppLine {
     /// A step begins.
     Step {
-        /// What it does.
+        /// A description of the step.
         text: String,
     },
     /// A line that Docker or Compose has printed. It may quote secrets.

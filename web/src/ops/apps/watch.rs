@@ -28,7 +28,7 @@ const ROUND: Duration = Duration::from_secs(10);
 const ASK_EVERY: Duration = Duration::from_secs(30);
 const ANSWER_WITHIN: Duration = Duration::from_mins(1);
 const ASKED_AT_ONCE: usize = 16;
-/// A scheduled update that could not begin within this time is left out: it would stop the stack at an hour that nobody chose.
+/// A scheduled update is skipped if it is later than this, so that the stack never stops at an unexpected hour.
 const LATE_BY: Duration = Duration::from_hours(1);
 /// The gossip of a node has the problems of all its apps.
 const PROBLEMS_MAX: usize = 4;
@@ -142,7 +142,7 @@ async fn finish(job: &mut Job) -> Result<String, Failure> {
     job.tell("resume").await.map(|()| String::new())
 }
 
-/// Nobody sees its answer, so a failure before the snapshot is recorded too.
+/// It has no client, so a failure before the snapshot is recorded too.
 async fn scheduled(job: &mut Job) -> Result<String, Failure> {
     let (before, system) = (job.vm.history.update.clone(), job.vm.spec.update_system && !job.vm.spec.protected);
     let ended = update::run(job, system, HEALTHY_WITHIN).await;
