@@ -24,6 +24,11 @@ const MOVE_ENDS_WITHIN: Duration = Duration::from_secs(20);
 /// Without a quorum, an update has no end.
 const UPDATE_ENDS_WITHIN: Duration = Duration::from_hours(1);
 
+/// Whether an app runs a new stack that has not passed yet. The update of a stopped one does not go on, so nothing waits for it.
+pub(super) fn is_trying_update(vm: &Vm) -> bool {
+    vm.open_update().is_some() && vm.desired == Desired::Running
+}
+
 impl Jobs {
     /// Takes a snapshot, unless the VM has one with this id.
     pub async fn create_snapshot(
@@ -107,8 +112,7 @@ impl Jobs {
     /// queue yet, because a rollback needs one.
     pub(super) async fn await_update(&self, job: &Job) -> Result<()> {
         let until = Instant::now() + UPDATE_ENDS_WITHIN;
-        let is_trying = |vm: Vm| vm.open_update().is_some() && vm.desired == Desired::Running;
-        while is_trying(self.record(job.vm).await?) && Instant::now() < until {
+        while is_trying_update(&self.record(job.vm).await?) && Instant::now() < until {
             job.task.log("waiting for the end of the app's update");
             job.task.cancellable(sleep(AGAIN)).await?;
         }

@@ -143,7 +143,7 @@ impl Jobs {
         let keep = &self.rule_in_force(Series { vm: Some(vm), target: None }, rule.keep.clone(), is_costly).await?;
         let mut taken = Ok(());
         // The snapshot before an update stands in for this one, until the new stack has passed.
-        if retention::is_due(&all, &rule, now) && record.open_update().is_none() {
+        if retention::is_due(&all, &rule, now) && !super::requests::is_trying_update(&record) {
             let job = self.begin(vm, Kind::Snapshot, format!("every {}", rule.every), None);
             let take = async {
                 // A VM whose pass waits for an image must not hold up the others.
