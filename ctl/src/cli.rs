@@ -83,7 +83,7 @@ pub(crate) enum Command {
     Safety(safety::Args),
     /// Keep a fresh copy of VMs' disks on another node
     Replicate(replicate::Args),
-    /// Start VMs from their replicas or from Ceph, when their node is lost or as a drill
+    /// Start VMs from their replicas or from a shared pool, when their node is lost or as a drill
     Failover(failover::Args),
     /// Bring existing virtual machines into the cluster
     Import(Box<import::Args>),
@@ -176,7 +176,7 @@ pub(crate) enum Command {
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),
-    /// List the pools that hold disks
+    /// Add, list and delete the pools that hold disks
     #[command(subcommand)]
     Pool(pool::Command),
     /// Name USB and PCI devices, disks and directories of nodes for VMs

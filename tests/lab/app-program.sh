@@ -225,7 +225,8 @@ checks_refuse_only_what_cannot_work() {
 	does service 'network_mode: host' && holds '.warnings[0] | contains("net forward add NAME PORT")'
 	does check_text '{files: {".env": "COMPOSE_FILE=a.yml:b.yml\r\n", "a.yml": "services: {a: {image: a}}", "b.yml": "services: {b: {image: b}}"}}'
 	holds '.images == ["a", "b"]'
-	does service 'build: ./nowhere' && holds '.paths == ["nowhere"]'
+	does service "build: ., volumes: ['.:/srv']" && holds '.contexts == {}'
+	does service 'build: ./nowhere' && holds '.paths == ["nowhere"] and .contexts == {nowhere: ["Dockerfile"]}'
 	refuses built app fetch
 	does check_text "{files: {\"compose.yaml\": \"services: {web: {image: '$registry/web:none'}}\"}}"
 	refuses pulled app fetch
@@ -337,6 +338,7 @@ failures_are_named() {
 	does app status && holds '.health.problems == ["web keeps restarting"] and .services[0].restarts >= 3'
 	service "healthcheck: {test: [CMD, 'false'], interval: 1s, retries: 1}"
 	refuses 'web is unhealthy' start 600
+	grep -q '^The last check of web has exited with 1' "$work/log" || die 'the output of the check is missing'
 	service "command: [sh, -c, 'trap exit TERM; while sleep 0.1; do :; done'], restart: always, healthcheck: {test: [CMD, 'true'], interval: 1s}"
 	does start && does app compose stop
 	does app status && holds '.health.problems == ["web is stopped"]'
@@ -381,9 +383,10 @@ updates_keep_the_ports_closed() {
 	version() { inside web sh -c 'echo $VERSION'; }
 	up
 	inside web sh -c 'echo kept > /srv/index.html'
-	does app pull && holds '.newer == []'
+	does app pull && holds '. == {newer: [], open: []}'
 	push web:1 2
-	does app pull && holds '.newer == ["'$web'"]'
+	vm docker network create --driver macvlan --opt parent=eth0 lan > /dev/null
+	does app pull && holds '. == {newer: ["'$web'"], open: ["lan"]}'
 	no_changes
 	refuses 'not halted' app switch
 	does app halt

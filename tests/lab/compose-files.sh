@@ -33,6 +33,7 @@ END
 tar --create --file "$work/files.tar" --directory "$work" list job
 tar --append --file "$work/files.tar" --directory "$1" --exclude .git --transform 's,^\.,files,S' .
 truncate --size 4G "$work/data"
+touch "$work/console"
 mkfifo "$work/keys"
 exec 3<> "$work/keys"
 qemu-system-x86_64 -machine q35 -cpu max -m 1G -nodefaults -display none -serial stdio -no-reboot -device virtio-rng-pci \

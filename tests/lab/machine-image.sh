@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # machine-image.sh KIND: builds a Debian for machine.sh, and prints the directory with its kernel, its initramfs and its disk. Root.
 #
-#   bookworm, trixie   Debian 12 or 13 with what the package waifud depends on, AppArmor, UEFI for guests and the client of Ceph
+#   bookworm, trixie   Debian 12 or 13 with what the package waifud depends on, AppArmor, UEFI for guests, the client of Ceph, an NFS server, smartctl and mdadm
 #   RELEASE-devices    the same without Ceph, with a kernel that has drivers for real hardware, a TPM for guests, and virtiofsd
 #   trixie-guestfs     Debian 13 with AppArmor and libguestfs
 #   zfs                Debian 12 with ZFS in place of all that. DKMS compiles it, which takes most of the time
@@ -22,7 +22,10 @@ mapfile -t packages < <(sed -n '/^\[package.metadata.deb\]/,/^recommends/{/^depe
 packages+=(linux-image-cloud-amd64 initramfs-tools systemd-sysv udev dbus iproute2)
 hooks=()
 case "$kind" in
-bookworm | trixie) packages+=(apparmor ovmf curl ceph-common qemu-block-extra) ;;
+bookworm | trixie)
+	packages+=(apparmor ovmf curl ceph-common qemu-block-extra nfs-kernel-server e2fsprogs smartmontools mdadm)
+	hooks=(--customize-hook='systemctl --root="$1" disable nfs-server nfs-client.target nfs-blkmap rpcbind.service rpcbind.socket smartmontools')
+	;;
 bookworm-devices | trixie-devices)
 	packages=("${packages[@]/-cloud/}" apparmor ovmf curl swtpm swtpm-tools tzdata busybox)
 	# In Debian 12, it is part of QEMU.

@@ -4,6 +4,7 @@
 #   files          the contract suite on XFS and btrfs
 #   zfs [--quick]  the same on ZFS, in an emulated machine; --quick leaves out the five tests that take minutes each there
 #   ceph           the same on a Ceph of its own
+#   nfs [KIND]     the fence and a part of that suite on the kernel's NFS server, in an emulated Debian 12 or another machine (nfs-fence)
 #   bench          measures the creation of a disk on XFS, btrfs and ZFS
 #   guest          waifud and a VM in the machine with ZFS (zfs/walk.sh)
 set -euo pipefail
@@ -13,7 +14,7 @@ cd "$here/../.."
 as_root=
 [ "$EUID" = 0 ] || as_root='sudo --preserve-env=WAIFUD_ATTEMPT'
 
-[[ ${1:-} = @(files|zfs|ceph|bench|guest) ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
+[[ ${1:-} = @(files|zfs|ceph|nfs|bench|guest) ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 mkdir "$work/payload" "$work/mount"
 
@@ -29,6 +30,13 @@ fi
 program=$(cargo test --quiet --locked --workspace --lib --no-run --message-format=json |
 	jq --raw-output 'select(.target.name? == "waifud_storage" and .executable != null) | .executable')
 cp "$program" "$work/payload/storage"
+
+if [ "$1" = nfs ]; then
+	strip "$work/payload/storage" && strip -o "$work/payload/waifud" "$("$here/build.sh")/waifud"
+	cp "$here/attempt.sh" "$work/payload" && cp "$here/nfs-fence" "$work/payload/run"
+	"$here/machine.sh" "${2:-bookworm}" "$work/payload"
+	exit
+fi
 
 if [ "$1" = ceph ]; then
 	# Ceph ends with the namespaces.
@@ -49,6 +57,11 @@ bench) files='--ignored --nocapture tests::bench' && zfs=$files ;;
 	echo "pools: left out on ZFS, run them without --quick: ${slow[*]}"
 	;;
 esac
+
+if [ "$1" = files ]; then
+	echo "pools: the layout for NFS"
+	WAIFUD_TEST_POOL=nfs:$work/mount "$here/attempt.sh" "$work/payload/storage" tests::suite tests::crashes tests::{exports,owners}::any tests::import::all_formats
+fi
 
 for kind in xfs btrfs; do
 	[ "$1" != zfs ] || break

@@ -28,15 +28,6 @@ on n1 'waifuctl template add tiny --file tiny.qcow2; waifuctl create -t tiny -n 
 serves() { on n1 'curl --silent --fail --max-time 2 "http://$(waifuctl ip web-1)/"'; }
 until_true 120 serves
 
-# The exit status of systemd-nspawn after a reboot is 133.
-goes_off() { # NODE STATUS
-	local pid status=0
-	pid=$(< "$work/$1.pid")
-	timeout 300 tail --pid="$pid" --follow /dev/null || { on n3 'waifuctl cluster status' && die "$1 stays on"; }
-	wait "$pid" || status=$?
-	[ $status = "$2" ] || die "$1 has ended with $status"
-}
-
 step "Rebooting in turn"
 on n1 "$(block "Rebooting in turn" 1 | sed 's/reboot$/& --yes --no-wait/')"
 for node in "${nodes[@]}"; do

@@ -10,6 +10,7 @@
 # stock.sh bookworm+trixie ceph: the same with its disks on a Ceph that runs beside the machines (stock/on-ceph). Only as root.
 # stock.sh bookworm-devices|trixie-devices: gives a VM the devices and VLANs of a machine with an IOMMU (devices/run).
 # With PARTs, it only takes the larger image of such a machine, which has swtpm.
+# stock.sh KIND drives: the machine has NVMe drives, of which one is failing (stock/drives).
 # stock.sh trixie-guestfs install files_in_backups: reads a guest's LVM in a backup, with libguestfs in its unit.
 #
 # These need KVM in the machine, which WAIFUD_MACHINE_CPU=EPYC gives it. For a pair, EPYC+EPYC-Rome names two models.
@@ -42,6 +43,7 @@ fi
 if [[ $1 == *-guestfs ]]; then
 	for disk in root data; do qemu-img convert -c -O qcow2 "$("$here/file-systems.sh")/$disk.raw" "$payload/$disk.qcow2"; done
 fi
+[ "${2:-}" != drives ] || cp "$here/stock/drives" "$payload/hardware"
 cp "$here/debian/systemd-init" "$payload/init"
 echo "${*:2}" > "$payload/parts"
 
@@ -106,7 +108,7 @@ fi
 if [[ ($# = 1 && $1 != *-devices) || " $* " == *" upgrade "* ]]; then
 	programs=$("$here/released.sh")
 	released() { git -C "$root" show "${programs##*/}:$1"; } # FILE
-	find "$work/waifud" -name 'waifud-reader*' -delete
+	find "$work/waifud" \( -name 'waifud-reader*' -o -name 'waifud-mount*' -o -name 'waifud-drives*' -o -name 'waifud-update*' \) -delete
 	find "$work/waifud" -name '*.service' | while read -r unit; do released "node/package/${unit##*/}" > "$unit"; done
 	released node/docs/waifud.example.toml | sed 's/^# \(socket_group = \)/\1/' > "$work/waifud/etc/waifud/waifud.toml"
 	mkdir "$payload/released"

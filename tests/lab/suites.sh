@@ -16,8 +16,8 @@ volumes=node/storage/src/volumes
 libvirt=node/hypervisor/src/libvirt
 pool_contract=("$volumes"/tests/{crashes,fixture,owners,suite}.rs tests/lab/pools.sh)
 
-# These keep all cores busy, so only one of them runs at a time.
-parallel=(sample daemons guests moving leases healing ceph tofu incidents)
+# These keep all cores busy, so only one of them runs at a time. Beside guests, `unit` would get so little that it misses its deadlines.
+parallel=(unit sample daemons guests network imports consoles storage moving leases healing ceph shared tofu incidents)
 
 # What test.sh does before the suites.
 install() { tests/lab/install.sh --for test; }
@@ -47,10 +47,15 @@ sample() {
 # With more tests at once, idle daemons and guests take the CPUs from those that work.
 with_guests() { RUST_TEST_THREADS=$(($(nproc) + 1)) cargo_test --test guests -- "$@"; }
 moving_tests=(further:: growth:: moves:: move_faults:: replicas:: reboots::)
+network_tests=(firewall:: forwards::)
+import_tests=(import:: import_files:: installer:: foreign_changes::)
+storage_tests=(disks:: images:: owners:: pools:: refresh:: snapshots::)
+console_tests=(console:: console_lost:: cache::)
 
 suite guests always 20
 guests() {
-	local others=(life:: boot_tests:: leases:: healing:: ceph:: datasources:: panel:: windows:: "${moving_tests[@]}")
+	local others=(life:: boot_tests:: leases:: healing:: ceph:: nfs:: datasources:: panel:: windows::)
+	others+=("${moving_tests[@]}" "${network_tests[@]}" "${import_tests[@]}" "${storage_tests[@]}" "${console_tests[@]}")
 	with_guests "${others[@]/#/--skip=}"
 }
 
@@ -70,6 +75,22 @@ alerts() { tests/lab/contract.sh alerts; }
 suite moving slow 20 node/vms/src/{moves,replicas} $libvirt/{memory,migration}.rs \
 	tests/tests/guests/{further,growth,moves,move_faults,reboots,replicas}.rs
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
+
+suite network slow 15 node/net/src node/src/guests/{closed.rs,firewall.rs,'forwards*',storage_servers.rs} 'consensus/model/src/firewall*' \
+	'web/control/src/'{firewall,forwards}'*' 'tests/tests/guests/'{firewall,forwards}'*'
+network() { with_guests "${network_tests[@]}"; }
+
+suite imports slow 10 node/{hypervisor,vms}/src/import node/hypervisor/src/xml.rs node/vms/src/reconcile/plan/differences.rs web/import/src \
+	$volumes/{outside.rs,pools/{handover,import}.rs} tests/tests/guests/{foreign_changes,import,import_files,installer}.rs
+imports() { with_guests "${import_tests[@]}"; }
+
+suite storage slow 15 node/storage/src ':!node/storage/src/volumes/'{rbd,zfs}'*' node/src/{images,cluster/pool_monitor.rs} node/vms/src/jobs \
+	node/hypervisor/src/{hanging.rs,libvirt/block_jobs.rs} tests/tests/guests/{disks,incidents/{disks,images},owners,pools,refresh,snapshots}.rs
+storage() { with_guests "${storage_tests[@]}" --skip datasources::; }
+
+suite consoles slow 8 node/vms/src/console node/hypervisor/src/{pty.rs,serial} node/metadata/src/cache node/src/guests/cache.rs \
+	ctl/src/commands/{console.rs,'vnc*'} tests/tests/guests/{cache,console,console_lost}.rs
+consoles() { with_guests "${console_tests[@]}"; }
 
 suite boot_tests slow 10 node/vms/src/backups/trial.rs node/hypervisor/src/libvirt/trial.rs tests/tests/guests/boot_tests.rs
 boot_tests() { with_guests boot_tests::; }
@@ -91,9 +112,21 @@ ceph() {
 	with_guests ceph::
 }
 
+suite shared slow 15 $volumes/{'nfs*',fence.rs,pools/sharing.rs} node/vms/src/failover/fencing.rs $libvirt/{block_jobs,migration}.rs tests/tests/guests/nfs.rs
+shared() { with_guests nfs::; }
+
+suite nfs_fence slow 20 $volumes/{'nfs*','tests/nfs*'} node/src/host/shares.rs tests/lab/nfs-fence
+nfs_fence() { tests/lab/pools.sh nfs; }
+
 suite stock_12 slow 25 'node/package/*.service' node/hypervisor/templates $libvirt/{apparmor,block_jobs}.rs \
 	tests/lab/{stock.sh,stock/{guest.s,guest.sh,run,steps.sh},debian/{from-disk,systemd-init},machine{,-image}.sh}
 stock_12() { tests/lab/stock.sh bookworm short access forwards check; }
+
+suite nfs slow 30 consensus/common/src/nfs.rs node/src/host/shares.rs 'node/package/waifud-mount*' $volumes/pools/{mounting,prerequisites}.rs
+nfs() { tests/lab/stock.sh bookworm install nfs check; }
+
+suite drives slow 15 'node/src/host/drives*' 'node/package/waifud-drives*' tests/lab/stock/drives
+drives() { tests/lab/stock.sh bookworm drives; }
 
 suite kvm slow 20 'node/package/*.service' node/hypervisor/templates 'node/src/facts*' $libvirt/probe.rs \
 	tests/lab/{stock/{guest.s,run,steps.sh},machine.sh}
@@ -177,6 +210,9 @@ real_packages() { tests/lab/stock.sh --real bookworm upgrade check; }
 suite stock_13 release 20
 stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }
 
+suite nfs_13 release 30
+nfs_13() { tests/lab/stock.sh trixie install nfs check; }
+
 suite stock_files release 60
 stock_files() { tests/lab/stock.sh trixie-guestfs install files_in_backups check; }
 
@@ -245,6 +281,9 @@ apps_build() { cargo_test --test guests -- --ignored apps::template::; }
 suite apps_https release 15
 apps_https() { cargo_test --test guests -- --ignored apps::https::; }
 
+suite apps_panel release 20
+apps_panel() { cargo_test --test guests -- --ignored panel::; }
+
 suite apps_speed release 45
 apps_speed() { cargo_test --test guests -- --ignored --nocapture apps::speed::; }
 
@@ -256,6 +295,9 @@ tutorial_walk() { tests/lab/tutorial-walk.sh; }
 
 suite reboot_walk release 10
 reboot_walk() { tests/lab/reboot-walk.sh; }
+
+suite update_walk release 15
+update_walk() { tests/lab/update-walk.sh; }
 
 suite bridge_walk release 15
 bridge_walk() { tests/lab/bridge-walk.sh; }

@@ -97,6 +97,15 @@ switch_on() { # NODE
 	echo $! > "$work/$1.pid"
 }
 
+# The exit status of systemd-nspawn after a reboot is 133.
+goes_off() { # NODE STATUS
+	local pid status=0
+	pid=$(< "$work/$1.pid")
+	timeout 300 tail --pid="$pid" --follow /dev/null || { on n3 'waifuctl cluster status' && die "$1 stays on"; }
+	wait "$pid" || status=$?
+	[ $status = "$2" ] || die "$1 has ended with $status"
+}
+
 print_logs() {
 	local node
 	for node in "${nodes[@]}"; do

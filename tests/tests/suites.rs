@@ -80,7 +80,7 @@ fn planted_fault_makes_its_suite_due() -> Result<()> {
     }
     assert_eq!(copy.due_after(r#"sed -i '/^name = "virt"$/{n;s/"$/.1"/}' Cargo.lock"#)?, "libvirt");
     let behind_tests = r"printf '#[cfg(test)]\nmod a {\n}\nfn b() {}\n' >> node/vms/src/failover/fencing.rs";
-    assert_eq!(copy.due_after(behind_tests)?, "ceph");
+    assert_eq!(copy.due_after(behind_tests)?, "ceph shared");
     copy.prints("rm node/vms/src/failover/fencing.rs; ! tests/lab/test.sh --owed 2>&1", &["Correct the inputs of ceph"])
 }
 

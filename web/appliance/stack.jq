@@ -142,6 +142,9 @@ def plan($old; $before; $record; $docker; $registries; $log; $cpus; $unfinished)
     ports: forwards,
     ports_before: ($old | forwards),
     paths: ([services | mounted($config), built_from($config) | relative] | unique),
+    contexts: ([services | mounted($config), (.build.additional_contexts[]? | local_path)] as $whole
+      | reduce (services.build | values | {dockerfile} + {path: (.context | local_path | select(IN($whole[]) | not) | relative)}) as $build
+        ({}; .[$build.path] += [$build.dockerfile // "Dockerfile"])),
     changes: [
       file_changes($before; $record),
       (("variables", "profiles") as $key | select(.request[$key] != $old.request[$key]) | $key),

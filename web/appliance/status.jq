@@ -48,6 +48,8 @@ def verdict($containers; $memo; $began; $late):
   | (if $late then $open else $certain end | [.[] | select(.state | IN("stopped", "missing") | not)] as $causes
       | if $causes == [] then . else $causes end) as $bad
   | "memo=\($memo | tojson | @sh) open=\($open | map(.name) | unique | listed | @sh) bad=\($bad | map(.name) | unique | join(" ") | @sh)",
+    "checks=\([$bad[] | .name as $name | .container.State.Health.Log[-1] | values
+      | "The last check of \($name) has exited with \(.ExitCode): \(.Output | rtrimstr("\n"))\n"] | join("") | @sh)",
     "why=\($bad | map(first(select(.container.State.OOMKilled) | "\(.name) was killed for lack of memory") // problem
       // "\(.name) has not become healthy in time") | unique | listed | @sh)";
 

@@ -6,6 +6,7 @@ pub mod causes;
 pub mod clock;
 pub mod files;
 pub mod nearest;
+pub mod nfs;
 pub mod rate;
 pub mod retry;
 pub mod shell;

@@ -15,9 +15,11 @@ pub const TEMPLATE: &str = "apps";
 /// The disk that the guest mounts as `/`.
 pub const DATA_DISK: &str = "data";
 
-/// Whether the VMs of a template are apps. One for a second instruction set is called `apps-arm64` or `apps-amd64`.
+/// The templates whose VMs are apps. The last two are for a second instruction set.
+pub const TEMPLATES: [&str; 3] = [TEMPLATE, "apps-amd64", "apps-arm64"];
+
 pub fn is_template(name: &TemplateName) -> bool {
-    matches!(name.as_str().strip_prefix(TEMPLATE), Some("" | "-arm64" | "-amd64"))
+    TEMPLATES.contains(&name.as_str())
 }
 
 /// An update from its snapshot on. Any owner of the VM can finish it from this.

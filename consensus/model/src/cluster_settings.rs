@@ -8,6 +8,7 @@ use crate::{
     level,
     safety::{HEAL_AFTER, SafetyRule},
     size::ByteSize,
+    storage::ClusterPool,
 };
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,9 @@ pub struct ClusterSettings {
     /// Seconds, in place of [`HEAL_AFTER`]. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heal_after: Option<u32>,
+    /// Sorted by their names. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<ClusterPool>,
 }
 
 impl ClusterSettings {

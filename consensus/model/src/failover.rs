@@ -1,8 +1,8 @@
-//! The failover of a VM whose disks are on Ceph, and the record of a VM's last failovers.
+//! The failover of a VM whose disks are in shared pools, and the record of a VM's last failovers.
 
 use crate::{
     name::{NodeName, PoolName},
-    storage::{NodePools, PoolKind},
+    storage::NodePools,
     time::Timestamp,
     vm::{Vm, VmSpec},
 };
@@ -77,30 +77,46 @@ pub struct Failover {
     pub lost: Option<u32>,
 }
 
-/// Whether this pool of a node is on Ceph.
-pub fn is_on_ceph(pools: &NodePools, pool: &PoolName) -> bool {
-    pools.get(pool).is_some_and(|pool| pool.kind == PoolKind::Rbd)
+/// Whether this pool of a node is on Ceph or NFS.
+pub fn is_shareable(pools: &NodePools, pool: &PoolName) -> bool {
+    pools.get(pool).is_some_and(|pool| pool.kind.is_shareable())
 }
 
-/// Whether two nodes have the same pool on Ceph under this name.
+/// Whether two nodes have the same such pool under this name.
 pub fn is_shared([one, other]: [&NodePools; 2], pool: &PoolName) -> bool {
-    is_on_ceph(one, pool) && one.get(pool).map(|pool| &pool.id) == other.get(pool).map(|pool| &pool.id)
+    is_shareable(one, pool) && one.get(pool).map(|pool| &pool.id) == other.get(pool).map(|pool| &pool.id)
+}
+
+pub fn unproven(pool: &PoolName) -> String {
+    format!("no two hosts have proven that the server of pool {pool} enforces locks")
 }
 
 impl VmSpec {
-    /// Whether all its disks are on Ceph, on a node with these pools.
-    pub fn is_on_ceph(&self, pools: &NodePools) -> bool {
-        self.disks().all(|(pool, _)| is_on_ceph(pools, pool))
+    /// Whether all its disks are on Ceph or NFS, on a node with these pools.
+    pub fn is_all_shared(&self, pools: &NodePools) -> bool {
+        self.disks().all(|(pool, _)| is_shareable(pools, pool))
+    }
+
+    /// One of its pools in which nothing would stop its old guest after a failover.
+    pub fn unproven_pool(&self, pools: &NodePools) -> Option<&PoolName> {
+        self.disks().map(|(name, _)| name).find(|name| pools.get(*name).is_some_and(|pool| pool.is_unproven))
     }
 
     /// Why it cannot have its automatic failover with these pools, as the continuation of a sentence that begins with the node's
-    /// name. `by_replica` is whether it may do without Ceph.
+    /// name. `by_replica` is whether it may do without shared pools.
     pub fn failover_misfit(&self, pools: &NodePools, by_replica: bool) -> Option<String> {
         let is_local = |(name, _): &(&PoolName, _)| {
-            !is_on_ceph(pools, name) && (name.is_default() || name.is_outside() || pools.contains_key(*name))
+            !is_shareable(pools, name) && (name.is_default() || name.is_outside() || pools.contains_key(*name))
         };
-        let (name, _) = self.disks().find(is_local).filter(|_| !self.failover.is_manual())?;
-        let could_replicate = self.disks().all(|(pool, _)| !is_on_ceph(pools, pool) && !pool.is_outside());
+        if self.failover.is_manual() {
+            return None;
+        }
+        let Some((name, _)) = self.disks().find(is_local) else {
+            return self
+                .unproven_pool(pools)
+                .map(|name| format!("cannot give it automatic failover: {}", unproven(name)));
+        };
+        let could_replicate = self.disks().all(|(pool, _)| !is_shareable(pools, pool) && !pool.is_outside());
         let off = "waifuctl set --failover manual turns that off";
         if could_replicate && by_replica {
             let what = if self.hardware.any_mac { "cards with any_mac" } else { "devices" };
@@ -111,7 +127,7 @@ impl VmSpec {
         }
         let other_way = if could_replicate { ", or first a replica (waifuctl replicate)" } else { "" };
         Some(format!(
-            "has pool {name} on its own disks, and automatic failover needs all disks of the VM on Ceph (--pool, or waifuctl \
+            "has pool {name} on its own disks, and automatic failover needs all disks of the VM on Ceph or NFS (--pool, or waifuctl \
              disk move){other_way}; {off}"
         ))
     }

@@ -18,6 +18,7 @@ use crate::{
     template::{Source, TemplateCommand},
     token::Role,
 };
+use waifud_common::nfs;
 
 /// What version 0.4 supports, and the lowest level of a running cluster.
 pub const BASE: u32 = 4;
@@ -119,6 +120,7 @@ fn of_storage_command(command: &StorageCommand) -> u32 {
     match command {
         StorageCommand::Import(create) => of_new_vm(create),
         StorageCommand::ReportErased(_) | StorageCommand::NoteUpdate(..) => FIFTH,
+        StorageCommand::DefinePool(_) | StorageCommand::DeletePool(_) => FIFTH,
         StorageCommand::SetPools { .. }
         | StorageCommand::Restore { .. }
         | StorageCommand::SetSchedule(_)
@@ -148,8 +150,8 @@ fn of_backup_command(command: &BackupCommand) -> u32 {
         BackupCommand::SetSchedule(schedule) => fifth_if(!schedule.safeguards().is_empty()),
         BackupCommand::Record(backup) => of_backup(backup),
         BackupCommand::Sync { found, .. } => found.iter().map(of_backup).fold(BASE, u32::max),
-        BackupCommand::SetTarget { .. }
-        | BackupCommand::ConfirmSheet(_)
+        BackupCommand::SetTarget { access, .. } => fifth_if(access.location.starts_with(nfs::LOCATION)),
+        BackupCommand::ConfirmSheet(_)
         | BackupCommand::RemoveTarget(_)
         | BackupCommand::DeleteSchedule { .. }
         | BackupCommand::SetNotify(_)
@@ -178,7 +180,7 @@ const fn of_migration_command(command: &MigrationCommand) -> u32 {
         | MigrationCommand::Replicate { .. }
         | MigrationCommand::FailOver { .. }
         | MigrationCommand::CephFailover(_)
-        | MigrationCommand::Lease(_)
-        | MigrationCommand::Reboot(_) => BASE,
+        | MigrationCommand::Lease(_) => BASE,
+        MigrationCommand::Reboot(command) => fifth_if(command.is_of_update()),
     }
 }

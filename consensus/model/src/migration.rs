@@ -199,12 +199,12 @@ impl Evacuation {
     }
 }
 
-/// Makes another node the owner of a VM whose disks are on Ceph.
+/// Makes another node the owner of a VM whose disks are in shared pools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CephFailover {
     pub vm: VmId,
     pub to: NodeId,
-    /// The highest one that Ceph knows of the VM. An older state has a lower one.
+    /// The highest one that its pools know of. An older state has a lower one.
     pub epoch: u32,
     pub by: FailoverPolicy,
     pub expect: Generation,

@@ -40,6 +40,7 @@ const GROUP_MEMBER: i64 = 10_000;
 pub const QEMU_MEMORY: ByteSize = ByteSize::mib(80);
 /// It follows the name of a node.
 pub const NO_LIBVIRT: &str = "cannot reach its libvirt; see waifuctl doctor";
+const AT_RISK: &str = "has the VM's pool on a failing drive or a degraded array; see waifuctl node disks";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
@@ -126,6 +127,8 @@ pub struct Candidate {
     pub has_libvirt: bool,
     /// Whether it emulates its guests, unlike another node. It too gets only a VM that fits nowhere else.
     pub lacks_kvm: bool,
+    /// Whether one of the VM's pools is on a failing drive or a degraded array there. The same holds.
+    pub is_at_risk: bool,
     /// Why its libvirt cannot start the guest, if it was asked.
     pub refusal: Option<String>,
     pub cordoned: bool,
@@ -148,7 +151,12 @@ pub struct Candidate {
 
 impl Candidate {
     pub fn note(&self) -> Option<String> {
-        self.lacks_kvm.then(|| format!("{} has no KVM, so the guest is emulated and many times slower", self.name))
+        let why = match self {
+            Self { is_at_risk: true, .. } => AT_RISK,
+            Self { lacks_kvm: true, .. } => "has no KVM, so the guest is emulated and many times slower",
+            _ => return None,
+        };
+        Some(format!("{} {why}", self.name))
     }
 }
 
@@ -203,12 +211,15 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
             Some(why) => rejected.push((candidate.name.clone(), why)),
         }
     }
-    let has_libvirt = fit.iter().any(|candidate| candidate.has_libvirt);
-    let avoided = fit.extract_if(.., |candidate| has_libvirt && !candidate.has_libvirt);
-    rejected.extend(avoided.map(|candidate| (candidate.name.clone(), NodeRejection::Pool(NO_LIBVIRT.to_owned()))));
-    let has_kvm = fit.iter().any(|candidate| !candidate.lacks_kvm);
-    let avoided = fit.extract_if(.., |candidate| has_kvm && candidate.lacks_kvm);
-    rejected.extend(avoided.map(|candidate| (candidate.name.clone(), NodeRejection::Pool("has no KVM".to_owned()))));
+    let mut avoid = |is_worse: fn(&Candidate) -> bool, why: &str| {
+        let has_better = fit.iter().any(|candidate| !is_worse(candidate));
+        let avoided = fit.extract_if(.., |candidate| has_better && is_worse(candidate));
+        rejected.extend(avoided.map(|candidate| (candidate.name.clone(), NodeRejection::Pool(why.to_owned()))));
+        has_better
+    };
+    let has_libvirt = avoid(|candidate| !candidate.has_libvirt, NO_LIBVIRT);
+    avoid(|candidate| candidate.is_at_risk, AT_RISK);
+    avoid(|candidate| candidate.lacks_kvm, "has no KVM");
     rejected.sort_by(|(a, _), (b, _)| a.cmp(b));
     let mut scored: Vec<(Score, &Candidate)> = scores(request, &fit).into_iter().zip(fit).collect();
     scored.sort_by_key(|(score, candidate)| (Reverse(score.sum()), candidate.name.clone(), candidate.id));

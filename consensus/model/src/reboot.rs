@@ -1,4 +1,4 @@
-//! The reboot of hosts in turn.
+//! The reboot of hosts in turn, which an update of their packages may precede or replace.
 //!
 //! Each host takes its own turn through the phases, so no node has to outlive the reboot. The state has only the last one.
 
@@ -22,12 +22,21 @@ pub struct Reboot {
     /// Whether guests that cannot move shut down with their host.
     pub stop: bool,
     pub turns: Vec<Turn>,
-    /// When the present phase began.
+    /// When the present phase began. It is in the future while an update waits for its time.
     pub since: Timestamp,
     /// Whether the present turn has cordoned its node.
     pub has_cordoned: bool,
     /// Why it does not go on.
     pub stopped: Option<String>,
+    /// Whether each turn begins with an upgrade of its host's packages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<HostUpdate>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostUpdate {
+    /// Whether a host reboots afterwards, if it needs that.
+    pub reboots: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +51,7 @@ pub struct Turn {
 #[serde(rename_all = "snake_case")]
 pub enum TurnPhase {
     Waiting,
+    Updating,
     Emptying,
     Rebooting,
     Refilling,
@@ -52,6 +62,7 @@ impl fmt::Display for TurnPhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Waiting => "waiting",
+            Self::Updating => "updating",
             Self::Emptying => "emptying",
             Self::Rebooting => "rebooting",
             Self::Refilling => "refilling",
@@ -69,6 +80,11 @@ impl Reboot {
     /// The turn whose host has been asked to reboot.
     pub fn going_down(&self) -> Option<&Turn> {
         self.turn().filter(|turn| self.is_running() && turn.phase == TurnPhase::Rebooting)
+    }
+
+    /// What users call it.
+    pub const fn noun(&self) -> &'static str {
+        if self.update.is_some() { "update" } else { "reboot" }
     }
 
     pub fn is_running(&self) -> bool {
@@ -93,13 +109,25 @@ pub enum RebootCommand {
     Cancel(TaskId),
     /// Only records who has asked hosts to shut down, and cancels a reboot. That request itself needs no quorum.
     ShutDown,
+    /// Enters `Emptying` after an update, with the boot that it ends. The host may have rebooted since the request.
+    Updated(TaskId, NodeId, String),
 }
 
 impl RebootCommand {
+    /// Whether only an update has this command.
+    pub const fn is_of_update(&self) -> bool {
+        match self {
+            Self::Begin(reboot) => reboot.update.is_some(),
+            Self::Advance(_, _, TurnPhase::Updating) | Self::Updated(..) => true,
+            Self::Advance(..) | Self::Stop(..) | Self::Cancel(_) | Self::ShutDown => false,
+        }
+    }
+
     pub const fn verb(&self) -> &'static str {
         match self {
+            Self::Begin(_) if self.is_of_update() => "update_cluster",
             Self::Begin(_) => "reboot_cluster",
-            Self::Advance(..) | Self::Stop(..) => "report_reboot",
+            Self::Advance(..) | Self::Stop(..) | Self::Updated(..) => "report_reboot",
             Self::Cancel(_) => "cancel_reboot",
             Self::ShutDown => "shut_down_cluster",
         }

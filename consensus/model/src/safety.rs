@@ -54,7 +54,7 @@ pub enum SafetyCommand {
 pub struct Follow {
     pub vm: VmId,
     pub place: Option<Place>,
-    /// Why the owner finds no node for a replica, or could not fail over on Ceph.
+    /// Why the owner finds no node for a replica, or could not fail over in a shared pool.
     pub obstacle: Option<String>,
 }
 
@@ -217,7 +217,7 @@ pub struct Wanted {
     pub replica: Option<u32>,
     pub is_automatic: bool,
     pub max_loss: MaxLoss,
-    pub is_on_ceph: bool,
+    pub is_all_shared: bool,
 }
 
 impl Wanted {
@@ -225,17 +225,17 @@ impl Wanted {
     pub fn of(vm: &Vm, rules: &[SafetyRule], pools: &NodePools) -> Self {
         let rules = || rules.iter().filter(|rule| !vm.is_job() && vm.spec.labels.contains_all(&rule.labels));
         let own = vm.own_safety();
-        let is_on_ceph = vm.spec.is_on_ceph(pools);
+        let is_all_shared = vm.spec.is_all_shared(pools);
         let replica = own.replica.unwrap_or_else(|| rules().filter_map(|rule| rule.replica).min());
         // A person who wants no replica wants no failover to one either.
-        let can_fail_over = is_on_ceph || own.replica != Some(None);
+        let can_fail_over = is_all_shared || own.replica != Some(None);
         let least_loss =
             || rules().map(|rule| rule.max_loss).filter(|most| most.get().is_some()).min_by_key(|most| most.get());
         Self {
-            replica: replica.filter(|_| !is_on_ceph),
+            replica: replica.filter(|_| !is_all_shared),
             is_automatic: own.is_automatic.unwrap_or_else(|| can_fail_over && rules().any(|rule| rule.is_automatic)),
             max_loss: own.max_loss.or_else(least_loss).unwrap_or_default(),
-            is_on_ceph,
+            is_all_shared,
         }
     }
 }

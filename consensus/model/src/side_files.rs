@@ -192,6 +192,12 @@ pub const POOL_CLAIM: SideFile = SideFile {
     is_json: true,
     damage: Fails { effect: "the pool is unavailable", remedy: "delete it" },
 };
+pub const CLUSTER_POOLS: SideFile = SideFile {
+    path: "volumes.made/cluster-pools.json",
+    holds: "the pools of the cluster that this node has opened",
+    is_json: true,
+    damage: Skipped("it opens those that the cluster has now"),
+};
 pub const OUTSIDE_DISK: SideFile = SideFile {
     path: "volumes.outside/*.qcow2",
     holds: "the path of an imported disk",
@@ -232,5 +238,6 @@ pub const ALL: &[SideFile] = &[
     RUN_TIME,
     OLD_COPY,
     POOL_CLAIM,
+    CLUSTER_POOLS,
     OUTSIDE_DISK,
 ];

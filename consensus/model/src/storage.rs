@@ -3,6 +3,7 @@
 //! The snapshots themselves are known only to a VM's owner. The state has the schedules and the requests to restore.
 
 mod ahead;
+mod cluster_pool;
 mod history;
 mod retention;
 mod rule;
@@ -11,6 +12,7 @@ mod terms;
 mod times;
 
 pub use ahead::{Ahead, Lead};
+pub use cluster_pool::{ClusterPool, POOLS_MAX, PoolSource, SourceKind, is_ceph_word};
 pub use history::{Deletion, DiskHistory, DiskSet, Identity, Orphans, Replacement, Restore};
 pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
 pub use rule::{KeepRule, ScheduleRule, Schedules, Zones};
@@ -42,6 +44,19 @@ pub enum PoolKind {
     Zfs,
     /// As images on Ceph. Nodes whose pools have the same id share them.
     Rbd,
+    /// As qcow2 files on an NFS server, shared in the same way. Since feature level 5.
+    Nfs,
+}
+
+impl PoolKind {
+    /// Whether several nodes can use one pool of this kind.
+    pub const fn is_shareable(self) -> bool {
+        matches!(self, Self::Rbd | Self::Nfs)
+    }
+
+    pub const fn has_files(self) -> bool {
+        matches!(self, Self::Dir | Self::Nfs)
+    }
 }
 
 impl fmt::Display for PoolKind {
@@ -50,6 +65,7 @@ impl fmt::Display for PoolKind {
             Self::Dir => "dir",
             Self::Zfs => "zfs",
             Self::Rbd => "rbd",
+            Self::Nfs => "nfs",
         })
     }
 }
@@ -63,6 +79,9 @@ pub struct PoolRecord {
     pub capacity: ByteSize,
     /// Whether [`CHAINED_SNAPSHOTS_MAX`] applies.
     pub chains_snapshots: bool,
+    /// It is on NFS, and no host has yet seen that the server enforces another one's lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unproven: bool,
 }
 
 pub type NodePools = BTreeMap<PoolName, PoolRecord>;
@@ -213,6 +232,10 @@ pub enum StorageCommand {
     ReportErased(Erasure),
     /// The owner of an app records how far its update is. Since feature level 5.
     NoteUpdate(VmId, Box<crate::app::Update>),
+    /// Adds a pool to the cluster, or changes its reserve and its hosts. Since feature level 5.
+    DefinePool(Box<ClusterPool>),
+    /// Its hosts close it once it is empty. Since feature level 5.
+    DeletePool(PoolName),
 }
 
 /// A node has erased deleted disks before their time, because their pool had less than its reserve.
@@ -246,7 +269,8 @@ impl StorageCommand {
             | Self::Retain(Series { vm: Some(vm), target: None }, _) => Some(*vm),
             Self::Retain(..) | Self::ForgetDetached(..) | Self::ReportErased(_) | Self::NoteUpdate(..) => None,
             Self::ReportAhead(_) | Self::ForgetAhead(_) | Self::Adopt(_) => None,
-            Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
+            Self::SetPools { .. } | Self::DefinePool(_) | Self::DeletePool(_) => None,
+            Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
             // These leave disks on the host that no quota counts, or reach its files.
             Self::Import(_) | Self::Release { .. } | Self::DeleteWithUserDisks { .. } | Self::Detach { .. } => None,
         }

@@ -59,6 +59,8 @@ impl Command {
             Self::Template(TemplateCommand::SetCatalogEntry(_)) => "set_catalog_entry",
             Self::Template(TemplateCommand::DeleteCatalogEntry(_)) => "delete_catalog_entry",
             Self::Storage(StorageCommand::SetPools { .. }) => "set_pools",
+            Self::Storage(StorageCommand::DefinePool(_)) => "define_pool",
+            Self::Storage(StorageCommand::DeletePool(_)) => "delete_pool",
             Self::Storage(StorageCommand::Restore { .. }) => "restore_snapshot",
             Self::Storage(StorageCommand::SetSchedule(_)) => "set_schedule",
             Self::Storage(StorageCommand::DeleteSchedule(_)) => "delete_schedule",

@@ -122,6 +122,8 @@ impl View<'_> {
             Command::Storage(StorageCommand::SetSchedule(new)) => {
                 rules::storage::may_schedule(view, &new.target).map(drop)
             }
+            Command::Storage(StorageCommand::DefinePool(pool)) => rules::pools::may_define(view, pool).map(drop),
+            Command::Storage(StorageCommand::DeletePool(name)) => rules::pools::may_delete(view, name).map(drop),
             Command::Rule(RuleCommand::OpenStorage(all)) => Permissions::of(view, caller, self.log_time()?)
                 .and_then(|caller| rules::firewall::may_open(view, &caller, all)),
             Command::Safety(SafetyCommand::SetRule(rule)) => rules::safety::may_set(view, rule),

@@ -15,8 +15,13 @@ use waifud_model::{
 };
 
 pub(crate) fn set_pools(node: u8, id: &str) -> Command {
-    let pool =
-        PoolRecord { kind: PoolKind::Rbd, id: id.to_owned(), capacity: ByteSize::gib(500), chains_snapshots: false };
+    let pool = PoolRecord {
+        kind: PoolKind::Rbd,
+        id: id.to_owned(),
+        capacity: ByteSize::gib(500),
+        chains_snapshots: false,
+        is_unproven: false,
+    };
     Command::Storage(StorageCommand::SetPools { node: node_id(node), pools: [("ceph".parse().unwrap(), pool)].into() })
 }
 

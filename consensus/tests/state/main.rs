@@ -27,6 +27,7 @@ mod migrations;
 mod moving_scenario;
 mod overcommit;
 mod person;
+mod pools;
 mod property;
 mod reboots;
 mod reference;

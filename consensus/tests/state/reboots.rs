@@ -9,7 +9,7 @@ use waifud_model::{
     ids::TaskId,
     migration::MigrationCommand,
     reboot::{
-        Reboot,
+        HostUpdate, Reboot,
         RebootCommand::{self, *},
         Turn,
         TurnPhase::{self, *},
@@ -25,9 +25,13 @@ fn id() -> TaskId {
 }
 
 fn begin() -> Command {
+    command(Begin(request()))
+}
+
+fn request() -> Box<Reboot> {
     let turns = [0, 1].map(|node| Turn { node: node_id(node), boot: "b".to_owned(), phase: Waiting }).into();
-    let (restart, stop, has_cordoned, stopped) = Default::default();
-    command(Begin(Box::new(Reboot { id: id(), history: 0, restart, stop, turns, since: START, has_cordoned, stopped })))
+    let (restart, stop, has_cordoned, stopped, update) = Default::default();
+    Box::new(Reboot { id: id(), history: 0, restart, stop, turns, since: START, has_cordoned, stopped, update })
 }
 
 fn advance(bench: &mut Bench, node: u8, phase: TurnPhase) -> bool {
@@ -76,4 +80,19 @@ fn every_end_restores_the_emptied_node() {
         assert!(!is_cordoned(&bench, 0) && !advance(&mut bench, 0, Rebooting));
         bench.done(begin());
     }
+}
+
+#[test]
+fn update_keeps_its_time_and_ends_the_boot_in_which_it_ran() {
+    let (mut bench, mut update) = (with_vm(), request());
+    let at = START.plus(std::time::Duration::from_hours(100));
+    (update.since, update.update) = (at, Some(HostUpdate { reboots: true }));
+    assert_eq!(command(Begin(update.clone())).level(), waifud_model::level::FIFTH);
+    bench.done(command(Begin(update)));
+    assert_eq!(bench.view().reboot().unwrap().unwrap().since, at);
+    assert!(advance(&mut bench, 0, Updating) && !is_cordoned(&bench, 0));
+    let updated = |node| command(Updated(id(), node_id(node), "later".to_owned()));
+    assert!(!by(&mut bench, 1, updated(1)) && by(&mut bench, 0, updated(0)) && is_cordoned(&bench, 0));
+    let turns = bench.view().reboot().unwrap().unwrap().turns;
+    assert_eq!([&turns[0].boot, &turns[1].boot], ["later", "b"]);
 }

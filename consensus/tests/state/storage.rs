@@ -18,8 +18,13 @@ fn name() -> SnapshotName {
 }
 
 fn set_pools(gib: u64) -> StorageCommand {
-    let pool =
-        PoolRecord { kind: PoolKind::Zfs, id: "1".to_owned(), capacity: ByteSize::gib(gib), chains_snapshots: false };
+    let pool = PoolRecord {
+        kind: PoolKind::Zfs,
+        id: "1".to_owned(),
+        capacity: ByteSize::gib(gib),
+        chains_snapshots: false,
+        is_unproven: false,
+    };
     StorageCommand::SetPools { node: node_id(0), pools: [("fast".parse().unwrap(), pool)].into() }
 }
 

@@ -8,6 +8,7 @@
 //! Only Compose in the guest understands the files. But the guest is not trusted: it gets only paths and logins that the
 //! files name.
 
+mod ignored;
 mod project;
 mod registry;
 mod strings;
@@ -188,13 +189,23 @@ async fn follow(
             _ => broken(error.into()),
         })?;
         let mut step: Option<String> = None;
-        let mut output = VecDeque::new();
+        let (mut output, mut is_new_step) = (VecDeque::new(), false);
         // Even `--no-wait` waits for the verdict about the files.
         let mut may_leave = !has_files;
         loop {
-            let line = lines.next().await.map_err(|error| broken(error.into()))?;
+            let line = lines.next().await.map_err(|error| {
+                let mut failure = Failure::from(error);
+                if !only_checks {
+                    let message = format!(
+                        "the connection to the node of {vm} has ended. An update goes on when waifud runs there, and keeps \
+                         the ports closed until then"
+                    );
+                    failure = Failure::ended(failure.exit(), message, format!("waifuctl compose ps -n {vm}"));
+                }
+                broken(failure)
+            })?;
             if matches!(line, AppLine::Step { .. } | AppLine::Done { .. } | AppLine::Checked { .. })
-                && let Some(ended) = step.take()
+                && let Some(ended) = step.take().filter(|_| !only_checks)
             {
                 phase.step(&ended, "");
             }
@@ -204,13 +215,15 @@ async fn follow(
                 }
                 AppLine::Step { text } => {
                     phase.doing(&format!("{vm}: {text}"));
-                    step = Some(text);
+                    (step, is_new_step) = (Some(text), true);
                 }
                 AppLine::Output { text } => {
                     // A line that wraps could not be redrawn.
                     let short: String = text.trim().chars().take(60).collect();
                     phase.doing(&format!("{}: {short}", step.as_deref().unwrap_or(vm.as_str())));
-                    if output.len() == LAST_LINES {
+                    if std::mem::take(&mut is_new_step) {
+                        output.clear();
+                    } else if output.len() == LAST_LINES {
                         output.pop_front();
                     }
                     output.push_back(text);

@@ -4,6 +4,7 @@
 //! files names, and then the paths that Compose in the guest has found.
 
 use super::{
+    ignored::Ignored,
     registry::{Logins, host_of_image},
     strings,
     upload::{Upload, check_name, fault, name_of, normal},
@@ -155,11 +156,8 @@ impl Source {
             }
         }
         let message = format!("there is no compose.yaml or docker-compose.yml in {} or above it", start.display());
-        Err(Failure::ended(
-            Exit::Usage,
-            message,
-            "name a Compose file with -f FILE, or an app that exists with -n NAME",
-        ))
+        let hint = "name a Compose file with -f FILE; for commands other than up, the app's name is enough: -n NAME";
+        Err(Failure::ended(Exit::Usage, message, hint))
     }
 
     /// The name that Compose would give the project, as that of a VM.
@@ -225,7 +223,7 @@ impl Project {
         }
         let name =
             name_of(dir, file).unwrap_or_else(|| Path::new(".elsewhere").join(file.strip_prefix("/").unwrap_or(file)));
-        self.upload.add(name.clone(), file)?;
+        self.upload.add(name.clone(), file, &Ignored::default())?;
         Ok(name.to_string_lossy().into_owned())
     }
 
@@ -264,7 +262,7 @@ impl Project {
                     }
                     let path = normal(&base.join(text));
                     if let Some(name) = name_of(dir, &path).filter(|name| path.is_file() && !self.upload.has(name)) {
-                        self.upload.add(name, &path)?;
+                        self.upload.add(name, &path, &Ignored::default())?;
                         if path.extension().is_some_and(|end| end == "yaml" || end == "yml") {
                             waiting.push(path);
                         }
@@ -304,7 +302,13 @@ impl Project {
                     format!("the stack uses all of {}, but your home directory is never sent", local.display());
                 return Err(Failure::ended(Exit::Failed, message, "move the project into a directory of its own"));
             }
-            self.upload.add(name, &local)?;
+            let Some(dockerfiles) = plan.contexts.get(path) else {
+                self.upload.add(name, &local, &Ignored::default())?;
+                continue;
+            };
+            for dockerfile in dockerfiles {
+                self.upload.add(name.clone(), &local, &Ignored::read(&local, dockerfile)?)?;
+            }
         }
         let images: Vec<_> = plan.images.iter().filter(|image| self.named.has_image(image)).cloned().collect();
         let mut registries = self.logins.for_images(&images)?;

@@ -251,3 +251,20 @@ fn logins_are_only_those_for_the_images() {
     let failure = logins.for_images(&["gcr.io/x".to_owned()]).map(drop).unwrap_err();
     assert!(failure.to_string().starts_with("docker-credential-not-installed has not given the login for gcr.io"));
 }
+
+#[test]
+fn build_gets_only_what_dockerignore_leaves() {
+    let rules = "\u{feff}# a note\r\n/node_modules/\r\n\r\n**/*.key\r\n*.md\r\ndocker\r\ndocs\r\n! docs/*.txt\r\nstatic\r\n.*\r\n";
+    let names = "node_modules/a/b lib/node_modules/c lib/d.key e.md lib/f.md docker/Prod docker/g docs/h.txt docs/i static/j.key";
+    let mut files = Vec::from_iter(names.split(' ').map(|name| (name, "")));
+    files.extend([("compose.yaml", "services: {web: {build: ., volumes: [./static:/srv]}}"), (".dockerignore", rules)]);
+    let root = tree(&files);
+    let mut project = Project::read(&source(&root, "")).unwrap();
+    let contexts = [(".".to_owned(), vec!["docker/Prod".to_owned()])].into();
+    project.complete(&AppPlan { contexts, ..plan(&[".", "static"]) }).unwrap();
+    let sent = sent(&project);
+    let files = sent.lines().filter_map(|line| line.strip_prefix("tar app/")?.strip_suffix(" 644"));
+    expect![".dockerignore docker/Prod docs/h.txt lib/f.md lib/node_modules/c static/j.key"]
+        .assert_eq(&Vec::from_iter(files).join(" "));
+    assert!(!sent.contains("app/node_modules"), "{sent}");
+}

@@ -1,5 +1,6 @@
 //! The local files that an app gets, by their paths relative to its project's directory, and their form in a request.
 
+use super::ignored::Ignored;
 use crate::exit::Failure;
 use std::{
     collections::BTreeMap,
@@ -76,34 +77,41 @@ impl Upload {
         self.entries.contains_key(name)
     }
 
-    /// Adds a file, or a directory with all that it holds but `.git`. Only `local` itself is followed if it is a link.
-    pub(super) fn add(&mut self, name: PathBuf, local: &Path) -> Result<(), Failure> {
+    /// Adds a file, or a directory with all that it holds but `.git` and what is ignored. Only `local` itself is followed
+    /// if it is a link.
+    pub(super) fn add(&mut self, name: PathBuf, local: &Path, ignored: &Ignored) -> Result<(), Failure> {
         let metadata = local.metadata().map_err(fault(local))?;
         let mut waiting = vec![(name, Entry { local: local.to_owned(), metadata, is_named: true })];
         while let Some((name, entry)) = waiting.pop() {
             let kind = entry.metadata.file_type();
             // Sockets and devices cannot work in another machine.
-            if self.has(&name) || !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
+            if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
                 continue;
             }
             check_name(&name)?;
-            self.size = self.size.saturating_add(entry.metadata.len()).saturating_add(HEADER);
+            match self.entries.get(&name) {
+                None => self.size = self.size.saturating_add(entry.metadata.len()).saturating_add(HEADER),
+                // An earlier call may have ignored a part of it.
+                Some(known) if known.metadata.is_dir() => {}
+                Some(_) => continue,
+            }
             if self.size > SIZE_MAX.as_bytes() {
                 let message = format!("with {}, the files of the project are larger than {SIZE_MAX}", local.display());
-                let hint = "build from a smaller directory; for data, use a volume and fill it with waifuctl file push";
+                let hint = "list what a build does not need in .dockerignore; for data, use a volume and fill it with waifuctl file push";
                 return Err(Failure::ended(Exit::Failed, message, hint));
             }
             if kind.is_dir() {
                 for inner in fs::read_dir(&entry.local).map_err(fault(&entry.local))? {
                     let inner = inner.map_err(fault(&entry.local))?;
-                    if inner.file_name() != ".git" {
-                        let local = inner.path();
-                        let metadata = inner.metadata().map_err(fault(&local))?;
-                        waiting.push((name.join(inner.file_name()), Entry { local, metadata, is_named: false }));
+                    let path = inner.path();
+                    let metadata = inner.metadata().map_err(fault(&path))?;
+                    let is_ignored = path.strip_prefix(local).is_ok_and(|path| ignored.has(path, metadata.is_dir()));
+                    if inner.file_name() != ".git" && !is_ignored {
+                        waiting.push((name.join(inner.file_name()), Entry { local: path, metadata, is_named: false }));
                     }
                 }
             }
-            self.entries.insert(name, entry);
+            self.entries.entry(name).or_insert(entry);
         }
         Ok(())
     }

@@ -208,8 +208,8 @@ async fn plan_vms(
 ) -> Result<Coming, Failure> {
     let mut coming = Coming::default();
     for Step { object, action, .. } in &plan.steps {
-        coming.hosts |=
-            matches!(action, Action::Setting(_)) && ["cluster", "node", "device", "safety_rule"].contains(&object.kind);
+        coming.hosts |= matches!(action, Action::Setting(_))
+            && ["cluster", "node", "device", "pool", "safety_rule"].contains(&object.kind);
         if let Action::AddVersion { wanted, .. } = action {
             coming.templates.insert(wanted.name.clone());
         }

@@ -82,7 +82,7 @@ pub(crate) struct SetArgs {
     /// Key of the label by which it is kept apart from other VMs, or '' for none. This does not move the VM
     #[arg(long, value_name = "LABEL", group = "what")]
     pub(super) spread: Option<String>,
-    /// With automatic, another node starts it when its node is lost; it needs a replica, or all disks on Ceph. manual wins over safety rules, and default follows them
+    /// With automatic, another node starts it when its node is lost; it needs a replica, or all disks on Ceph or NFS. manual wins over safety rules, and default follows them
     #[arg(long, value_name = "manual|automatic", group = "what")]
     pub(super) failover: Option<FailoverPolicy>,
     /// The most writes that an automatic failover to its replica may lose, such as 5m, or default

@@ -1,5 +1,6 @@
 //! `cluster`: status, upgrade and join tokens. `cluster cloud-init` is in `cloud_init.rs`, `cluster backup` in
-//! `cluster_backup.rs`, `cluster ca` in `cluster_ca.rs`, `cluster sso` in `sso.rs`, `cluster reboot` and `shutdown` in `cluster_power.rs`.
+//! `cluster_backup.rs`, `cluster ca` in `cluster_ca.rs`, `cluster sso` in `sso.rs`, `cluster update`, `reboot` and `shutdown` in
+//! `cluster_power.rs`.
 
 use super::{attention, cloud_init, cluster_backup, cluster_ca, cluster_power, revoke::would_revoke};
 use crate::{
@@ -49,10 +50,19 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Upgrade the packages of one host after the other, waifud included
+    ///
+    /// It shows its plan first, and goes on if this command is interrupted. It keeps changed configuration files, removes no package,
+    /// and stops at the first host that fails. Each host waits until Ceph and the replicas are healthy.
+    #[command(before_help = "Examples:
+  waifuctl cluster update
+  waifuctl cluster update --reboot-if-needed --at 'sun 04:00'
+  waifuctl cluster update --cancel")]
+    Update(cluster_power::UpdateArgs),
     /// Empty, reboot and refill one host after the other, while the guests run
     ///
     /// It shows its plan first, and goes on if this command is interrupted. It stops at a VM that cannot move, and at a host that
-    /// does not return within 20 minutes. Stopped VMs stay where they are. It installs no updates.
+    /// does not return within 20 minutes. Stopped VMs stay where they are. To install updates first, use cluster update.
     #[command(before_help = "Examples:
   waifuctl cluster reboot --if-needed
   waifuctl cluster reboot n2 n3 --stop
@@ -136,6 +146,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             super::settings::of_cluster(context, time_zone, heal_after, room).await
         }
         Command::Upgrade { dry_run } => upgrade(context, dry_run).await,
+        Command::Update(args) => cluster_power::update(context, args).await,
         Command::Reboot(args) => cluster_power::reboot(context, args).await,
         Command::Shutdown(args) => cluster_power::shut_down(context, args).await,
         Command::Ca(command) => cluster_ca::run(context, command).await,

@@ -1,4 +1,4 @@
-//! `cluster reboot` and `cluster shutdown`. The nodes do the work, so it goes on if this command is interrupted.
+//! `cluster update`, `cluster reboot` and `cluster shutdown`. The nodes do the work, so it goes on if this command is interrupted.
 
 use crate::{
     complete, confirm,
@@ -14,21 +14,26 @@ use waifud_api::{
     exit::Exit,
     filter::Filter,
     migration::MigrateQuery,
-    power::{Reboot, RebootHost, RebootQuery, Shutdown, ShutdownQuery},
+    power::{Reboot, RebootHost, RebootQuery, Shutdown, ShutdownQuery, UpdateQuery},
     problem::NodeEvidence,
 };
 use waifud_model::{
     name::NodeName,
     reboot::TurnPhase,
+    storage::Times,
     vm::{Desired, Phase},
 };
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long a host may take to go off after the deadline of a shutdown.
 const GOES_OFF_WITHIN: Duration = Duration::from_secs(30);
-/// What a host has behind it when it enters a phase.
-const REACHED: [(TurnPhase, &str); 3] =
-    [(TurnPhase::Rebooting, "is going down"), (TurnPhase::Refilling, "is back"), (TurnPhase::Done, "is done")];
+/// What a host has behind it when it enters a phase. The first is only for updates.
+const REACHED: [(TurnPhase, &str); 4] = [
+    (TurnPhase::Emptying, "is updated, and needs a reboot"),
+    (TurnPhase::Rebooting, "is going down"),
+    (TurnPhase::Refilling, "is back"),
+    (TurnPhase::Done, "is done"),
+];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RebootArgs {
@@ -49,6 +54,31 @@ pub(crate) struct RebootArgs {
     dry_run: bool,
     /// Cancel the reboot instead, or dismiss one that has stopped
     #[arg(long, conflicts_with_all = ["nodes", "if_needed", "restart", "stop", "dry_run"])]
+    cancel: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct UpdateArgs {
+    /// The nodes in their order [default: all]
+    #[arg(value_name = "NODE", add = complete::nodes())]
+    nodes: Vec<NodeName>,
+    /// Empty, reboot and refill each host that then has a new kernel, or /run/reboot-required
+    #[arg(long)]
+    reboot_if_needed: bool,
+    /// For that, shut down the guests that cannot move live, and start them on another host
+    #[arg(long, requires = "reboot_if_needed")]
+    restart: bool,
+    /// For that, let the guests that cannot move shut down with their host
+    #[arg(long, requires = "reboot_if_needed")]
+    stop: bool,
+    /// Begin at the next such time in the cluster's time zone, such as 'sun 04:00'. It happens once
+    #[arg(long, value_name = "TIME")]
+    at: Option<Times>,
+    /// Only show the plan
+    #[arg(long)]
+    dry_run: bool,
+    /// Cancel the update instead, or dismiss one that has stopped
+    #[arg(long, conflicts_with_all = ["nodes", "reboot_if_needed", "at", "dry_run"])]
     cancel: bool,
 }
 
@@ -77,8 +107,39 @@ pub(super) async fn reboot(context: &Context, args: RebootArgs) -> Result<(), Fa
     if cancel {
         return cancel_reboot(context).await;
     }
-    let mut query = RebootQuery { nodes: joined(&nodes, ","), if_needed, restart, stop, dry_run: true };
-    let plan = context.value(context.client.reboot_cluster(&query).await?);
+    let ask = async |nodes, dry_run| {
+        context.client.reboot_cluster(&RebootQuery { nodes, if_needed, restart, stop, dry_run }).await
+    };
+    in_turn(context, &nodes, Guests { restart, stop }, dry_run, ask).await
+}
+
+pub(super) async fn update(context: &Context, args: UpdateArgs) -> Result<(), Failure> {
+    let UpdateArgs { nodes, reboot_if_needed, restart, stop, at, dry_run, cancel } = args;
+    if cancel {
+        return cancel_reboot(context).await;
+    }
+    let ask = async |nodes, dry_run| {
+        let at = at.map(|at| at.to_string());
+        context.client.update_cluster(&UpdateQuery { nodes, reboot_if_needed, restart, stop, at, dry_run }).await
+    };
+    in_turn(context, &nodes, Guests { restart, stop }, dry_run, ask).await
+}
+
+/// What may happen to guests that cannot move live.
+struct Guests {
+    restart: bool,
+    stop: bool,
+}
+
+/// `ask` gets the names of the nodes, and whether it only plans.
+async fn in_turn(
+    context: &Context,
+    nodes: &[NodeName],
+    Guests { restart, stop }: Guests,
+    dry_run: bool,
+    ask: impl AsyncFn(String, bool) -> Result<Answer<Reboot>, ClientError>,
+) -> Result<(), Failure> {
+    let plan = context.value(ask(joined(nodes, ","), true).await?);
     let (steps, obstacles) = steps(context, &plan, restart).await?;
     if !steps.is_empty() || context.out.has_format() {
         context.out.list(&steps)?;
@@ -87,33 +148,51 @@ pub(super) async fn reboot(context: &Context, args: RebootArgs) -> Result<(), Fa
     if !obstacles.is_empty() && !stop {
         let elsewhere = if restart { "" } else { "; --restart starts them on another host, where that is possible" };
         let remedy = format!("remove the causes, or let those guests shut down with their host: --stop{elsewhere}");
-        return Err(Failure::ended(Exit::Failed, "no host is rebooted, because some VMs cannot move", remedy));
+        return Err(Failure::ended(
+            Exit::Failed,
+            format!("no host is {}, because some VMs cannot move", done(&plan)),
+            remedy,
+        ));
     }
+    let begins_at = plan.update.and_then(|update| update.begins_at);
+    begins_at.inspect(|at| context.hint(&format!("it begins at {at}, once")));
     if dry_run || steps.is_empty() {
         return Ok(());
     }
     let nodes = || steps.iter().map(|step| &step.node);
-    confirm::agree(context, &format!("Reboot {}?", joined(nodes(), ", then "))).await?;
+    let verb = if plan.update.is_some() { "Update" } else { "Reboot" };
+    confirm::agree(context, &format!("{verb} {}?", joined(nodes(), ", then "))).await?;
     // Exactly the hosts that were shown.
-    (query.nodes, query.dry_run) = (joined(nodes(), ","), false);
-    let begun = context.value(wait::accepted(context.client.reboot_cluster(&query)).await?);
-    if context.wait {
+    let begun = context.value(wait::accepted(ask(joined(nodes(), ","), false)).await?);
+    if context.wait && begins_at.is_none() {
         return follow(context, begun).await;
     }
     context.hint("to follow it:  waifuctl cluster status");
     Ok(())
 }
 
+const fn done(of: &Reboot) -> &'static str {
+    if of.update.is_some() { "updated" } else { "rebooted" }
+}
+
 async fn cancel_reboot(context: &Context) -> Result<(), Failure> {
-    let Reboot { hosts, stopped, .. } = context.value(wait::accepted(context.client.cancel_reboot()).await?);
-    match hosts.iter().find(|host| host.phase != TurnPhase::Done.to_string()) {
-        None => context.hint("no host is being rebooted"),
-        Some(_) if stopped.is_some() => context.progress.done("the stopped reboot is dismissed", ""),
-        Some(host) if host.phase == TurnPhase::Rebooting.to_string() => {
-            context.progress.done("the reboot is cancelled", &format!("{} is going down already", host.node));
+    let last = context.value(wait::accepted(context.client.cancel_reboot()).await?);
+    let Some(RebootHost { node, phase, .. }) = last.open().next() else {
+        context.hint("no host is being rebooted or updated");
+        return Ok(());
+    };
+    let (noun, is) = (last.noun(), |known: TurnPhase| *phase == known.to_string());
+    let rest = match last.stopped {
+        Some(_) => {
+            context.progress.done(&format!("the stopped {noun} is dismissed"), "");
+            return Ok(());
         }
-        Some(_) => context.progress.done("the reboot is cancelled", "VMs that have left their host return"),
-    }
+        None if is(TurnPhase::Waiting) => String::new(),
+        None if is(TurnPhase::Updating) => format!("apt on {node} runs to its end"),
+        None if is(TurnPhase::Rebooting) => format!("{node} is going down already"),
+        None => "VMs that have left their host return".to_owned(),
+    };
+    context.progress.done(&format!("the {noun} is cancelled"), &rest);
     Ok(())
 }
 
@@ -121,6 +200,7 @@ async fn cancel_reboot(context: &Context) -> Result<(), Failure> {
 async fn steps(context: &Context, plan: &Reboot, restart: bool) -> Result<(Vec<Step>, Vec<String>), Failure> {
     let mut vms = context.value(context.client.vms(&Filter::default()).await?);
     vms.retain(|vm| vm.phase == Phase::Live && vm.desired != Desired::Stopped && vm.status.migration.is_none());
+    vms.retain(|_| plan.update.is_none_or(|update| update.reboot_if_needed));
     vms.sort_by_key(|vm| vm.failover.is_manual());
     let nodes = context.value(context.client.nodes().await?);
     let query = MigrateQuery { restart_if_needed: restart, dry_run: true, ..MigrateQuery::default() };
@@ -153,30 +233,32 @@ async fn steps(context: &Context, plan: &Reboot, restart: bool) -> Result<(Vec<S
 
 /// The node that answers may be the one that reboots, so this waits for any answer without a limit.
 async fn follow(context: &Context, begun: Reboot) -> Result<(), Failure> {
-    let mut clock = context.progress.phase("rebooting hosts");
-    let mut shown: BTreeMap<_, _> = begun.hosts.into_iter().map(|host| (host.node, host.phase)).collect();
-    let is_done = |phase: &String| *phase == TurnPhase::Done.to_string();
+    let (noun, is_update) = (begun.noun(), begun.update.is_some());
+    let mut clock = context.progress.phase(if is_update { "updating hosts" } else { "rebooting hosts" });
+    let mut shown: BTreeMap<_, _> = begun.hosts.iter().map(|host| (host.node.clone(), host.phase.clone())).collect();
+    let reached = &REACHED[usize::from(!is_update)..];
     let ended = async {
         loop {
             match context.client.cluster_reboot().await {
                 // A node that has just booted may not have this reboot yet.
                 Ok(Answer { value, freshness }) if value.id != begun.id && freshness.stale.is_none() => {
-                    return Err(Failure::ended(Exit::Failed, "the reboot was cancelled", "waifuctl events"));
+                    return Err(Failure::ended(Exit::Failed, format!("the {noun} was cancelled"), "waifuctl events"));
                 }
-                Ok(Answer { value: Reboot { id, hosts, stopped, .. }, .. }) if id == begun.id => {
-                    for RebootHost { node, phase, .. } in &hosts {
+                Ok(Answer { value: now, .. }) if now.id == begun.id => {
+                    for RebootHost { node, phase, .. } in &now.hosts {
                         let is_new = shown.insert(node.clone(), phase.clone()).as_ref() != Some(phase);
-                        if let Some((_, text)) = REACHED.iter().find(|(of, _)| is_new && of.to_string() == *phase) {
+                        if let Some((_, text)) = reached.iter().find(|(of, _)| is_new && of.to_string() == *phase) {
                             clock.step(&format!("{node} {text}"), "");
                         }
                     }
-                    if let Some(why) = stopped {
-                        let left =
-                            joined(hosts.iter().filter(|host| !is_done(&host.phase)).map(|host| &host.node), " ");
-                        let remedy = format!("remove the cause, then: waifuctl cluster reboot {left}");
-                        return Err(Failure::ended(Exit::Failed, format!("the reboot has stopped: {why}"), remedy));
+                    if let Some(why) = &now.stopped {
+                        return Err(Failure::ended(
+                            Exit::Failed,
+                            format!("the {noun} has stopped: {why}"),
+                            now.remedy(),
+                        ));
                     }
-                    if shown.values().all(is_done) {
+                    if now.open().next().is_none() {
                         return Ok(());
                     }
                 }
@@ -189,11 +271,11 @@ async fn follow(context: &Context, begun: Reboot) -> Result<(), Failure> {
     tokio::select! {
         ended = ended => ended?,
         () = wait::given_up(context) => {
-            let remedy = "waifuctl cluster status shows it, and waifuctl cluster reboot --cancel ends it";
-            return Err(Failure::ended(Exit::TimedOut, "stopped waiting; the reboot continues", remedy));
+            let remedy = format!("waifuctl cluster status shows it, and waifuctl cluster {noun} --cancel ends it");
+            return Err(Failure::ended(Exit::TimedOut, format!("stopped waiting; the {noun} continues"), remedy));
         }
     }
-    clock.done("the hosts are rebooted", "");
+    clock.done(&format!("the hosts are {}", done(&begun)), "");
     Ok(())
 }
 

@@ -73,7 +73,7 @@ pub(crate) struct Args {
     /// Key of one of its labels; VMs with the same value go to different nodes where possible
     #[arg(long, value_name = "LABEL")]
     spread: Option<String>,
-    /// With automatic, another node starts it when its node is lost; needs Ceph or a safety rule with a replica [default: as the rules say, or manual]
+    /// With automatic, another node starts it when its node is lost; needs Ceph, NFS or a safety rule with a replica [default: as the rules say, or manual]
     #[arg(long, value_name = "manual|automatic")]
     failover: Option<FailoverPolicy>,
     /// Its address: any free one of the cluster's range [default: one of its node's subnet]

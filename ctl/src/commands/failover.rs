@@ -1,4 +1,4 @@
-//! `failover`: starts VMs on the nodes of their replicas, or on other nodes of their Ceph.
+//! `failover`: starts VMs on the nodes of their replicas, or on other nodes of their shared pools.
 
 use super::{
     moving::migrate,
@@ -36,13 +36,13 @@ pub(crate) struct Args {
     /// The VMs with this label
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<Label>,
-    /// All VMs of this node that have a replica or are on Ceph
+    /// All VMs of this node that have a replica or are on Ceph or NFS
     #[arg(long, value_name = "NODE", conflicts_with_all = ["names", "label"], add = complete::nodes())]
     from_node: Option<NodeName>,
-    /// The node for VMs on Ceph [default: chosen by placement]
+    /// The node for VMs on Ceph or NFS [default: chosen by placement]
     #[arg(long, value_name = "NODE", add = complete::nodes())]
     to: Option<NodeName>,
-    /// Do without the VM's node even if it answers, as when its disk has failed, or if its guest still reaches Ceph
+    /// Do without the VM's node even if it answers, as when its disk has failed, or if its guest still reaches its pool
     #[arg(long)]
     force: bool,
     /// Only show what would be lost
@@ -143,7 +143,7 @@ async fn replicated_on(context: &Context, node: &NodeName) -> Result<Vec<VmWord>
     let mut vms = context.value(context.client.vms(&Filter::default()).await?);
     vms.retain(|vm| vm.node == *node && vm.phase == Phase::Live);
     let (with, without): (Vec<_>, Vec<_>) =
-        vms.into_iter().partition(|vm| vm.status.replica.is_some() || vm.hardware.is_on_ceph(&owner));
+        vms.into_iter().partition(|vm| vm.status.replica.is_some() || vm.hardware.is_all_shared(&owner));
     for Vm { name, .. } in without {
         context.hint(&format!(
             "{name} has no replica; if {node} is lost, and {name} has a backup:  waifuctl backup restore {name}"
@@ -152,7 +152,7 @@ async fn replicated_on(context: &Context, node: &NodeName) -> Result<Vec<VmWord>
     if with.is_empty() {
         return Err(Failure::ended(
             Exit::NotFound,
-            format!("no VM on {node} has a replica or is on Ceph"),
+            format!("no VM on {node} has a replica or is on Ceph or NFS"),
             "waifuctl list",
         ));
     }

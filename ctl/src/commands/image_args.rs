@@ -13,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::app::{AppPlan, AppUp};
+use waifud_common::text::decode;
 use waifud_model::{forward::network, name::VmName};
 
 const FILE: &str = "compose.yaml";
@@ -98,7 +99,9 @@ impl Variables {
         let mut all = BTreeMap::new();
         for file in &self.env_file {
             let fault = |source| Failure::File { path: file.display().to_string(), source };
-            for (line, number) in fs::read_to_string(file).map_err(fault)?.lines().map(str::trim_start).zip(1..) {
+            let bytes = fs::read(file).map_err(fault)?;
+            let text = decode(&bytes).map_err(|error| Failure::Usage(format!("{}: {error}", file.display())))?;
+            for (line, number) in text.lines().map(str::trim_start).zip(1..) {
                 if !line.is_empty() && !line.starts_with('#') {
                     variable(line).map_err(|how| Failure::Usage(format!("{}:{number}: {how}", file.display())))?;
                     all.extend([assignment(line, environment)?]);
@@ -238,9 +241,9 @@ mod tests {
     fn variables_of_options_win_over_those_of_files() {
         let list = tempfile::NamedTempFile::new().unwrap();
         let path = list.path().to_str().unwrap();
-        fs::write(path, "# note\n\nA=from file\nB=b\n").unwrap();
+        fs::write(path, "\u{feff}# note\r\n\r\nA=from file\r\nB=b\r\n").unwrap();
         let text = file(&["--env-file", path, "-e", "B=given"]).unwrap();
-        assert!(text.contains("A=from file") && text.contains("B=given") && !text.contains("B=b"), "{text}");
+        assert!(text.contains("'A=from file'") && text.contains("B=given") && !text.contains("B=b"), "{text}");
         fs::write(path, "A=a\nexport B=secret\n").unwrap();
         assert_eq!(file(&["--env-file", path]).unwrap_err().to_string(), format!("{path}:2: write KEY=VALUE, or KEY"));
         assert!(file(&["-e", "UNSET"]).unwrap_err().to_string().contains("UNSET is not set"));

@@ -56,6 +56,7 @@ mod net_storage;
 mod new_app;
 pub(crate) mod node;
 pub(crate) mod notify;
+mod objects;
 pub(crate) mod panel;
 pub(crate) mod pool;
 pub(crate) mod power;

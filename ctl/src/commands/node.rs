@@ -35,6 +35,15 @@ pub(crate) enum Command {
         #[arg(add = complete::nodes())]
         name: NodeName,
     },
+    /// List the drives of the hosts with their health, and their md arrays and ZFS pools
+    #[command(before_help = "Examples:
+  waifuctl node disks
+  waifuctl node disks node=n1 -o wide
+  waifuctl node disks health=failing")]
+    Disks {
+        #[command(flatten)]
+        select: Select,
+    },
     /// Change a node's labels
     #[command(before_help = "Examples:
   waifuctl node label n1 zone=attic disk=nvme
@@ -131,6 +140,18 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let node = context.value(context.client.node(&name).await?);
             let replicas = super::selection::with_replica_on(context, &name).await?;
             context.out.one(&node, |style| details(&node, style).with_each("replicas", &replicas))
+        }
+        Command::Disks { select } => {
+            let drives = context.value(context.client.drives().await?);
+            let nodes = context.value(context.client.nodes().await?);
+            for Node { name, alive, .. } in nodes.iter().filter(|node| !node.witness) {
+                if drives.iter().all(|drive| drive.node != *name) {
+                    let why =
+                        if *alive { "reports no drives; is waifud-drives.socket active there?" } else { "is silent" };
+                    context.hint(&format!("{name} {why}"));
+                }
+            }
+            context.out.list(&select.keep(drives)?)
         }
         Command::Label { name, labels } => label(context, &name, &labels).await,
         Command::Set { name, room } => super::settings::of_node(context, &name, room).await,

@@ -2,6 +2,7 @@
 
 use super::{
     backup_schedule::{self as schedule, Guards},
+    objects::{fields, send},
     safety_rules::rules,
     selection::labels,
 };
@@ -12,18 +13,13 @@ use crate::{
     output::Row as _,
     time::parse_every,
     views::safety::{covered, rule_terms},
-    wait,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use waifud_api::{
     backup::BackupSchedule,
-    client::ClientError,
     filter::{Filter, FilterError},
-    object::{
-        BackupScheduleSpec, Fields, Kind, ObjectAction, ObjectBatch, ObjectChange, ObjectQuery, ObjectSpec,
-        SafetyRuleSpec,
-    },
+    object::{BackupScheduleSpec, Kind, ObjectAction, ObjectBatch, ObjectQuery, ObjectSpec, SafetyRuleSpec},
     safety::VmSafety,
 };
 use waifud_model::{
@@ -313,15 +309,4 @@ async fn change(context: &Context, new: &SafetyRuleSpec, dry_run: bool) -> Resul
     }
     context.progress.done(&format!("the rule for {covered} {what}"), &terms);
     Ok(())
-}
-
-fn fields(rule: &SafetyRuleSpec) -> Fields {
-    if let Value::Object(fields) = json!(rule) { fields } else { Fields::new() }
-}
-
-/// Sends the change of one object, and fails if it is refused.
-async fn send(context: &Context, kind: &str, batch: &ObjectBatch, query: ObjectQuery) -> Result<ObjectChange, Failure> {
-    let answer = wait::accepted(context.client.change_objects(kind, batch, query)).await?;
-    let mut change = context.value(answer).changes.pop().unwrap_or_default();
-    change.problem.take().map_or(Ok(change), |problem| Err(ClientError::Problem(Box::new(problem)).into()))
 }

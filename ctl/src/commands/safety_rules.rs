@@ -1,13 +1,11 @@
 //! Reads the safety rules, for `safety` and `replicate`.
 
 use crate::{context::Context, exit::Failure};
-use waifud_api::object::{Kind as _, SafetyRuleSpec};
+use waifud_api::object::SafetyRuleSpec;
 use waifud_model::labels::Labels;
 
 pub(super) async fn rules(context: &Context) -> Result<Vec<SafetyRuleSpec>, Failure> {
-    let objects = context.value(context.client.objects(SafetyRuleSpec::INFO.kind).await?);
-    let specs = objects.into_iter().map(|object| serde_json::from_value(object.spec.0.into()));
-    specs.collect::<Result<_, _>>().map_err(|error| Failure::Io { what: "the rules", source: error.into() })
+    super::objects::list(context).await
 }
 
 /// Whether a rule gives a replica to VMs with these labels. None for a token with a scope, which cannot read the rules.

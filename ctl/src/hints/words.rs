@@ -121,6 +121,7 @@ const WORDS: &[(&str, &str, &str)] = &[
         "'waifuctl cluster token create' prints a token; give it to waifud join on the new machine",
     ),
     ("node", "reboot restart", "cluster reboot"),
+    ("node", "update updates upgrade", "cluster update"),
     (
         "cluster",
         "add join",
@@ -140,7 +141,7 @@ const WORDS: &[(&str, &str, &str)] = &[
     ("run", "-v --volume --mount", "'waifuctl run --copy-in' and 'waifuctl run --copy-out' copy files"),
     ("run", "--network --net", "run --outside"),
     ("run", "-i", "the input is always passed on; for a terminal, use 'waifuctl create' and 'waifuctl shell'"),
-    ("pool", "add create define", "a pool is a section [[pool]] in a node's waifud.toml; see storage.md"),
+    ("pool", "define", "pool add"),
     ("disk", "show", "'waifuctl show' lists a VM's disks"),
     ("disk", "resize", "disk grow"),
     ("disk", "unlink", "disk detach"),

@@ -77,7 +77,7 @@ pub(crate) fn plan(plan: &AppPlan, origin: Option<&str>, style: &Style) -> Detai
         .with_each("changes", &plan.changes)
         .with_each("opens", opened)
         .with_each("closes", closed)
-        .with("images", style.words(&plan.images))
+        .with("uses images", style.words(&plan.images))
 }
 
 #[cfg(test)]
@@ -140,12 +140,12 @@ mod tests {
             "changes": ["file compose.yaml", "service web"], "origin": "laptop:/shop" });
         let found = serde_json::from_value(found).unwrap();
         expect![[r#"
-            made from  laptop:/shop
-            changes    file compose.yaml
-                       service web
-            opens      443/tcp
-            closes     8080/tcp
-            images     nginx:1
+            made from    laptop:/shop
+            changes      file compose.yaml
+                         service web
+            opens        443/tcp
+            closes       8080/tcp
+            uses images  nginx:1
         "#]]
         .assert_eq(&plan(&found, Some("desk:/shop"), &style()).render());
     }

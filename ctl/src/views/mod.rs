@@ -11,6 +11,7 @@ pub(crate) mod device;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 mod domain;
+mod drive;
 pub(crate) mod event;
 pub(crate) mod firewall;
 pub(crate) mod forward;

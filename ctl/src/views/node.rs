@@ -4,6 +4,7 @@ use crate::output::{Cell, Column, Details, Row, Style, Tone, short_span};
 use waifud_api::{
     node::{Node, Pool},
     time::Time,
+    updates::Updates,
 };
 
 impl Row for Node {
@@ -23,6 +24,7 @@ impl Row for Node {
         Column::wide("LABELS"),
         Column::wide("JOINED"),
         Column::wide("ID"),
+        Column::optional("UPDATES"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -42,6 +44,7 @@ impl Row for Node {
             style.words(self.labels.iter().map(|(key, value)| format!("{key}={value}"))).into(),
             style.since(Some(self.joined_at)).into(),
             self.id.to_string().into(),
+            Cell::or_dash(self.updates.as_ref().map(Updates::summary)),
         ]
     }
 
@@ -90,7 +93,7 @@ pub(crate) fn status(alive: bool, since: Option<Time>, cordoned: bool, style: &S
     Cell { text: if cordoned { format!("{heard},cordoned") } else { heard }, tone }
 }
 
-fn pool(Pool { name, kind, health, capacity, allocated, size, free }: &Pool, style: &Style) -> String {
+fn pool(Pool { name, kind, health, capacity, allocated, size, free, .. }: &Pool, style: &Style) -> String {
     let space = free
         .zip(*size)
         .map(|(free, size)| format!("; {} of {} free", style.size(free), style.size(size)))
@@ -109,6 +112,13 @@ pub(crate) fn overcommit(
     let disks =
         if disk > 1 { format!("may add up to {disk} times their pool") } else { "must fit their pool".to_owned() };
     format!("the memory of {} VMs counts; disks {disks}", if running_only { "running" } else { "all" })
+}
+
+fn updates(all @ Updates { pending, packages, kept_packages, needs_reboot, problem, .. }: &Updates) -> Vec<String> {
+    let more = if packages.len() < *pending as usize { " …" } else { "" };
+    let names = (*pending > 0).then(|| format!("{}{more}", packages.join(" ")));
+    let kept = (!kept_packages.is_empty()).then(|| format!("kept back: {}", kept_packages.join(" ")));
+    [Some(all.summary()), names, kept, needs_reboot.clone(), problem.clone()].into_iter().flatten().collect()
 }
 
 pub(crate) fn details(node: &Node, style: &Style) -> Details {
@@ -135,6 +145,7 @@ pub(crate) fn details(node: &Node, style: &Style) -> Details {
         .with("address", node.address)
         .with_each("bridges", &node.bridges)
         .with_some("version", node.version.as_ref())
+        .with_each("updates", node.updates.iter().flat_map(updates))
         .with_each("labels", labels)
         .with("joined", ago(style.since(Some(node.joined_at))))
         .with("id", node.id)

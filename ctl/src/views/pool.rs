@@ -21,17 +21,18 @@ impl Row for PoolRow {
         Column::number("FREE"),
         Column::number("ALLOCATED"),
         Column::number("CAPACITY"),
+        Column::text("SOURCE"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let Pool { name, kind, health, capacity, allocated, size, free } = &self.pool;
+        let Pool { name, kind, source, health, capacity, allocated, size, free } = &self.pool;
         let words = [name.as_str(), self.node.as_str(), kind, health].map(Cell::from);
         let sizes = [*size, *free, Some(*allocated), Some(*capacity)];
         let mut sizes = sizes.map(|size| Cell::or_dash(size.map(|size| style.size(size))));
         if allocated > capacity && style.human {
             sizes[2] = Cell { text: format!("{} (over)", sizes[2].text), tone: crate::output::Tone::Warn };
         }
-        words.into_iter().chain(sizes).collect()
+        words.into_iter().chain(sizes).chain([Cell::or_dash(source.clone())]).collect()
     }
 
     fn name(&self) -> String {

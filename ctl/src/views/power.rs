@@ -1,4 +1,4 @@
-//! The plan of `cluster reboot`.
+//! The plan of `cluster reboot` and `cluster update`.
 
 use crate::output::{Cell, Column, Row, Style};
 use serde::Serialize;

@@ -17,7 +17,7 @@ impl Row for FailoverPlan {
         let lost = match until_silent {
             _ if self.owner_answers => "nothing: its node answers, and stops the guest first".to_owned(),
             _ if self.still_runs => "what is in its guest's memory: that still reaches Ceph".to_owned(),
-            _ if self.on_ceph => "nothing: its disks are on Ceph".to_owned(),
+            _ if self.on_ceph => "nothing: its disks are in a shared pool".to_owned(),
             Some(span) => format!("the writes of the {span} until {} fell silent, and any since", self.from),
             None => "the writes since then".to_owned(),
         };

@@ -31,6 +31,7 @@ impl Row for VmSafety {
         let loses = match self.survives_in {
             None => "everything".to_owned(),
             Some(Survivor::Ceph) => "nothing (Ceph)".to_owned(),
+            Some(Survivor::Nfs) => "nothing (NFS)".to_owned(),
             Some(Survivor::Replica) => format!("{since} (replica)"),
             Some(Survivor::Backup) => format!("{since} (backup)"),
         };

@@ -74,6 +74,6 @@ pub(crate) fn progress(task: &Task) -> String {
     match (task.done, task.total) {
         (Some(done), Some(total)) => format!("{done} of {total}"),
         (Some(done), None) => done.to_string(),
-        (None, _) => "no report".to_owned(),
+        (None, _) => task.log.last().map_or("no report", |line| &line.text).to_owned(),
     }
 }

@@ -316,7 +316,7 @@ fn heard(was_silent: bool, vm: &Vm, now: Time) -> Option<String> {
                     format!(". To start it from its replica on {}: waifuctl failover {name}", replica.node)
                 }
                 None if !vm.hardware.pool.is_default() => {
-                    format!(". If its disks are on Ceph: waifuctl failover {name}")
+                    format!(". If its disks are on Ceph or NFS: waifuctl failover {name}")
                 }
                 None => String::new(),
             };

@@ -1,18 +1,20 @@
-//! Where a repository is and how to open it. Locations have restic's syntax, so that they also work with `restic -r`.
+//! Where a repository is and how to open it. Locations have restic's syntax, so that they also work with `restic -r`; only `nfs:` is ours.
 
 use std::{fmt, path::PathBuf};
 
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use waifud_common::nfs::{self, Share};
 
 use crate::{BackupError, Result};
 
-const FORMS: &str = "use an absolute path, s3:https://HOST/BUCKET[/PREFIX] or rest:https://HOST/PATH/";
+const FORMS: &str =
+    "use an absolute path, nfs:SERVER:/PATH, s3:https://HOST/BUCKET[/PREFIX] or rest:https://HOST/PATH/";
 
 /// Everything that is needed to open a repository. No credentials are ever taken from anywhere else.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// An absolute path, `s3:https://host[:port]/bucket[/prefix]` or `rest:https://host[:port]/path/`.
+    /// An absolute path, `nfs:server:/path`, `s3:https://host[:port]/bucket[/prefix]` or `rest:https://host[:port]/path/`.
     pub location: String,
     pub password: String,
     /// The access key of S3, or the user of a REST server.
@@ -38,9 +40,19 @@ pub fn check_location(location: &str) -> Result<()> {
     Location::parse(location).map(drop)
 }
 
+/// Where a repository is in this machine's files, if it is there.
+pub fn directory_of(location: &str) -> Option<PathBuf> {
+    if let Ok(Location::Directory(root, _)) = Location::parse(location) { Some(root) } else { None }
+}
+
+/// The share that must be mounted for a repository.
+pub fn share_of(location: &str) -> Option<Share> {
+    if let Ok(Location::Directory(_, share)) = Location::parse(location) { share } else { None }
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Location {
-    Directory(PathBuf),
+    Directory(PathBuf, Option<Share>),
     /// `prefix` is empty or ends with a slash.
     S3 {
         endpoint: Url,
@@ -58,7 +70,11 @@ impl Location {
         }
         let path = text.trim_prefix("local:");
         if path.starts_with('/') {
-            return Ok(Self::Directory(path.into()));
+            return Ok(Self::Directory(path.into(), None));
+        }
+        if let Some(share) = text.strip_prefix(nfs::LOCATION) {
+            let share: Share = share.parse().map_err(|error| invalid(&format!("the share is invalid: {error}")))?;
+            return Ok(Self::Directory(share.mount_point().join(nfs::BACKUPS), Some(share)));
         }
         match text.split_once(':') {
             Some(("s3", rest)) => s3(rest),
@@ -125,8 +141,9 @@ mod tests {
             prefix: prefix.to_owned(),
         };
         for (text, expected) in [
-            ("/srv/a@b", Location::Directory("/srv/a@b".into())),
-            ("local:/srv", Location::Directory("/srv".into())),
+            ("/srv/a@b", Location::Directory("/srv/a@b".into(), None)),
+            ("local:/srv", Location::Directory("/srv".into(), None)),
+            ("nfs:nas:/b", Location::Directory("/mnt/waifud-nfs/nas-b/waifud-backups".into(), "nas:/b".parse().ok())),
             ("s3:host/b", s3("https://host", "")),
             ("s3:host:9000/b/", s3("https://host:9000", "")),
             ("s3:http://[::1]:9000/b/x y//z/", s3("http://[::1]:9000", "x y/z/")),

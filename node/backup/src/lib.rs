@@ -25,7 +25,7 @@ mod store;
 mod tests;
 mod verify;
 
-pub use access::{Access, check_location};
+pub use access::{Access, check_location, directory_of, share_of};
 pub use any::{AnyRepository, Repositories, Restic, WriteAt};
 pub use control::Control;
 pub use error::BackupError;

@@ -162,10 +162,10 @@ impl Storage {
     /// Sends no request yet.
     pub(crate) fn new(access: &Access, mut timing: Timing) -> Result<Self> {
         let backend: Arc<dyn Backend> = match Location::parse(&access.location)? {
-            Location::Directory(root) => {
+            Location::Directory(root, share) => {
                 // A sync reports no progress, and takes long on a busy disk.
                 timing.stall *= 4;
-                Arc::new(directory::Directory::new(root))
+                Arc::new(directory::Directory::new(root, share))
             }
             Location::S3 { endpoint, bucket, prefix } => Arc::new(s3::S3::new(access, endpoint, bucket, prefix)?),
             Location::Rest(url) => Arc::new(rest::Rest::new(access, url)?),

@@ -1,14 +1,15 @@
 <disk type="{{ kind.0 }}" device="disk">
       <driver name="qemu" type="{{ format }}" cache="{{ cache }}" discard="unmap" detect_zeroes="unmap"
       {%- if has_io_uring %} io="io_uring"{% endif %}{{ virtio|safe }}
-      {%- if let Some(remote) = remote %} error_policy="stop" rerror_policy="stop"/>
+      {%- if remote.is_some() || is_on_share %} error_policy="stop" rerror_policy="stop"{% endif %}/>
+      {%- if let Some(remote) = remote %}
       <source protocol="rbd" name="{{ remote.image }}">
         <config file="{{ remote.access.config.display() }}"/>
         <auth username="{{ remote.access.user }}">
           <secret type="ceph" usage="{{ self::ceph_secret(remote.access) }}"/>
         </auth>
       </source>
-      {%- else %}/>
+      {%- else %}
       <source {{ kind.1 }}="{{ path }}"/>
       {%- endif %}
       <target dev="{{ target }}" bus="{{ bus }}"/>

@@ -93,6 +93,7 @@ tests:
       - { series: 'waifud_disk_free_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 5x120 }
       - { series: 'waifud_disk_size_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 100x120 }
       - { series: 'waifud_pool_health{instance="n1:7443",node="n1",pool="fast",health="full"}', values: 1x120 }
+      - { series: 'waifud_drive_health{instance="n1:7443",node="n1",drive="sda",id="A1",health="failing"}', values: 1x120 }
       - { series: 'waifud_vm_disk_in_danger{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_disk_upkeep_failed{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_app_unhealthy{instance="n1:7443",node="n1",vm="shop"}', values: 1x120 }
@@ -110,6 +111,7 @@ tests:
           - { labels: '{alertname="WaifudDiskAlmostFull"}', value: 1 }
           - { labels: '{alertname="WaifudDiskInDanger"}', value: 1 }
           - { labels: '{alertname="WaifudDiskUpkeepFails"}', value: 1 }
+          - { labels: '{alertname="WaifudDriveFailing"}', value: 1 }
           - { labels: '{alertname="WaifudFailover"}', value: 1 }
           - { labels: '{alertname="WaifudInternalErrors"}', value: 1 }
           - { labels: '{alertname="WaifudNoQuorum"}', value: 1 }

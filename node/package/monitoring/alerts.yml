@@ -69,6 +69,14 @@ groups:
           description: >-
             When it is full, guests that write are paused. Delete VMs or templates, or enlarge the file system.
 
+      - alert: WaifudDriveFailing
+        expr: waifud_drive_health{health=~"failing|degraded"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: Drive {{ $labels.drive }} of {{ or $labels.node $labels.instance }} is {{ $labels.health }}
+          description: waifuctl node disks shows the reason, and the pools on it.
+
       - alert: WaifudPoolUnhealthy
         expr: waifud_pool_health{health!="ok"} == 1
         for: 5m

@@ -158,6 +158,7 @@ pub(super) fn command() -> Command {
                     "Example:\n  systemctl stop waifud\n  waifud restore cluster.age      # or: waifud restore recovery-sheet.txt\n  systemctl start waifud",
                 ),
         )
+        .subcommand(Command::new("mount-share").about("Serve one request of the daemon in waifud-mount@.service").hide(true))
         .subcommand(
             Command::new("unit")
                 .about("Print a systemd unit for this program, if it was not installed from a package")

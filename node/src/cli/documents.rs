@@ -16,12 +16,17 @@ use std::{
 const SECTION: &str = "8";
 
 /// The package's files for systemd, by name.
-pub(super) const UNITS: [(&str, &str); 7] = [
+pub(super) const UNITS: [(&str, &str); 12] = [
     ("waifud.service", include_str!("../../package/waifud.service")),
     ("waifud-guests.service", include_str!("../../package/waifud-guests.service")),
     ("waifud-moves.service", include_str!("../../package/waifud-moves.service")),
     ("waifud-reader.socket", include_str!("../../package/waifud-reader.socket")),
     ("waifud-reader@.service", include_str!("../../package/waifud-reader@.service")),
+    ("waifud-mount.socket", include_str!("../../package/waifud-mount.socket")),
+    ("waifud-mount@.service", include_str!("../../package/waifud-mount@.service")),
+    ("waifud-drives.socket", include_str!("../../package/waifud-drives.socket")),
+    ("waifud-drives@.service", include_str!("../../package/waifud-drives@.service")),
+    ("waifud-update@.service", include_str!("../../package/waifud-update@.service")),
     ("63-waifud.rules", include_str!("../../package/63-waifud.rules")),
     ("zfs.conf", include_str!("../../package/zfs.conf")),
 ];

@@ -18,7 +18,7 @@ use crate::{
     config::{Advertise, Config, LoadError},
     daemon::{self, Hosting},
     facts,
-    host::{memory, threads},
+    host::{memory, shares, threads},
 };
 use args::Invocation;
 use clap::ArgMatches;
@@ -46,6 +46,10 @@ pub fn main(hosting: Option<Hosting>, panel: Panel) -> ExitCode {
     // Needs no configuration, and must work on machines without one.
     if let Some(written) = documents::write(&matches) {
         return written.map_or_else(|error| fail(FAILED, &error), |()| ExitCode::SUCCESS);
+    }
+    if matches.subcommand_name() == Some("mount-share") {
+        output::result(&shares::serve().map_or_else(|error| error.0, |()| waifud_common::nfs::DONE.to_owned()));
+        return ExitCode::SUCCESS;
     }
     let invocation = match Invocation::read(&matches) {
         Ok(invocation) => invocation,

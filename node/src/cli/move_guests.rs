@@ -11,6 +11,7 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_model::{name::NodeName, vm::Phase};
+use waifud_storage::volumes::Pools;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
@@ -24,7 +25,8 @@ pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
     let only_automatic = config.node.evacuate_at_shutdown.is_zero();
     let has_leases =
         || std::fs::read_dir(Layout::new(&config.node.data_dir).leases()).is_ok_and(|mut all| all.next().is_some());
-    if only_automatic && config.pools.iter().all(|pool| pool.ceph.is_none()) && !has_leases() {
+    let of_cluster = Pools::noted_beside(&Layout::new(&config.node.data_dir).volumes());
+    if only_automatic && config.pools.iter().chain(&of_cluster).all(|pool| !pool.kind.is_shareable()) && !has_leases() {
         return Ok(());
     }
     let limit = if only_automatic { AUTOMATIC_WITHIN } else { config.node.evacuate_at_shutdown };

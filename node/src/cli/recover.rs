@@ -239,7 +239,7 @@ pub(super) fn say_next_steps(token: &str) {
     output::hint(&format!(
         "start it: systemctl start waifud\n\
          then on each other node that is left: systemctl stop waifud; waifud rejoin{token}; systemctl start waifud\n\
-         if VMs of lost nodes have replicas or are on Ceph: waifuctl failover --from-node NAME\n\
+         if VMs of lost nodes have replicas or are on Ceph or NFS: waifuctl failover --from-node NAME\n\
          then remove the nodes that are lost: waifuctl node remove NAME --force",
     ));
 }

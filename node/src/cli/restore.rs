@@ -78,7 +78,7 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
         output::hint(
             "this is a drill: this cluster treats all backup targets as read-only, sends no notifications, opens no forwards, \
              lets its guests reach only each other, \
-             and leaves Ceph and the real nodes' pools alone\n\
+             and leaves Ceph, NFS pools and the real nodes' pools alone\n\
              start it: systemctl start waifud",
         );
     } else {
@@ -198,7 +198,7 @@ fn warn_if_working(restore: &Restore) {
 /// The backup target that the argument of `restore` names; none for a file of `waifuctl cluster backup`.
 fn target(given: &Path, matches: &ArgMatches) -> Result<Option<RecoverySheet>, Box<dyn Error>> {
     let text = given.to_string_lossy();
-    let is_server = text.starts_with("s3:") || text.starts_with("rest:");
+    let is_server = ["s3:", "rest:", waifud_common::nfs::LOCATION].iter().any(|kind| text.starts_with(kind));
     if is_server || given.is_dir() {
         let location = if is_server { text.into_owned() } else { given.canonicalize()?.display().to_string() };
         return Ok(Some(RecoverySheet { location, password: password(matches)?, ..RecoverySheet::default() }));

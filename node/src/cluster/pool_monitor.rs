@@ -1,6 +1,6 @@
 //! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
 
-use super::own_record::complete_record;
+use super::{own_record::complete_record, pool_follower::PoolFollower};
 use crate::doctor::WITHIN;
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use waifud_control::ports::{Diagnosis, PoolReadings, Probe};
 use waifud_gossip::membership::Gossip;
 use waifud_model::{
     command::Command,
-    failover::{FenceRights, is_on_ceph, is_shared},
+    failover::{FenceRights, is_shareable, is_shared, unproven},
     ids::NodeId,
     name::VmName,
     node::Node,
@@ -50,6 +50,7 @@ pub(crate) struct PoolMonitor {
     jobs: Arc<Jobs>,
     consensus: Handle,
     readings: Arc<dyn PublishPools>,
+    follower: PoolFollower,
     statuses: watch::Sender<Vec<PoolStatus>>,
     /// What other programs have put into the datasets of deleted VMs.
     foreign: Mutex<Vec<String>>,
@@ -57,7 +58,8 @@ pub(crate) struct PoolMonitor {
 
 impl PoolMonitor {
     pub(crate) fn new(me: NodeId, jobs: Arc<Jobs>, consensus: Handle, readings: Arc<dyn PublishPools>) -> Self {
-        Self { me, jobs, consensus, readings, statuses: watch::Sender::default(), foreign: Mutex::default() }
+        let follower = PoolFollower::new(me, jobs.pools.clone(), consensus.clone());
+        Self { me, jobs, consensus, readings, follower, statuses: watch::Sender::default(), foreign: Mutex::default() }
     }
 
     /// Never returns.
@@ -65,7 +67,11 @@ impl PoolMonitor {
         let this = Arc::clone(&self);
         let mut published = PoolReadings::new();
         let readings =
-            periodic.work("pool readings", LOOK_EVERY).run(async move || this.read_pools(&mut published).await);
+            periodic.work("pool readings", LOOK_EVERY).woken_by(self.consensus.setup()).run(async move || {
+                // This comes first, or the record of a restored node would lose the ids of the cluster's pools.
+                let followed = this.follower.round().await;
+                this.read_pools(&mut published).await.and_then(|next| followed.map(|()| next))
+            });
         let this = Arc::clone(&self);
         let sweep = periodic.work("pool sweep", SWEEP_EVERY).run(async move || {
             let foreign = this.jobs.pools.sweep().await?;
@@ -86,12 +92,13 @@ impl PoolMonitor {
         };
         let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();
         let pairs = || published.values().zip(now.values());
-        let has_changed = pairs().any(|(old, new)| (old.health, old.is_shared) != (new.health, new.is_shared));
+        let has_changed = published.keys().ne(now.keys())
+            || pairs().any(|(old, new)| (old.health, old.is_shared) != (new.health, new.is_shared));
         if has_changed {
             self.jobs.wake_all();
         }
         self.statuses.send_replace(statuses);
-        if published.is_empty() || has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
+        if has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
             self.readings.publish_pools(&now)?;
             *published = now;
         }
@@ -143,6 +150,7 @@ fn records(statuses: &[PoolStatus], known: &NodePools) -> NodePools {
             id: pool.id.clone(),
             capacity,
             chains_snapshots: pool.chains_snapshots,
+            is_unproven: pool.is_unproven,
         })
     };
     statuses.iter().filter_map(|pool| Some((pool.settings.name.clone(), record(pool)?))).collect()
@@ -202,19 +210,30 @@ fn judge(pool: &PoolStatus) -> Finding {
     }
 }
 
-/// Images on Ceph are listed by the node that they are named for, so those of a removed one would be listed nowhere.
-fn judge_leftovers(mut images: Vec<(String, NodeId)>, nodes: &[Node]) -> Option<Finding> {
-    images.retain(|(_, holder)| nodes.iter().all(|node| node.id != *holder));
-    let (first, holder) = images.first()?;
-    let pool = first.split('/').next()?;
+/// Shared disks are listed by the node that they are named for, so those of a removed one would be listed nowhere.
+fn judge_leftovers(mut held: Vec<(String, NodeId)>, nodes: &[Node]) -> Option<Finding> {
+    held.retain(|(_, holder)| nodes.iter().all(|node| node.id != *holder));
+    let (first, holder) = held.first()?;
+    let (what, list, delete) = match first.rsplit_once('/')? {
+        (dir, _) if dir.starts_with('/') => ("directories on NFS", format!("ls {dir}"), "rm -r DIRECTORY"),
+        (pool, _) => ("images on Ceph", format!("rbd ls {pool}"), "rbd snap purge IMAGE && rbd rm IMAGE"),
+    };
     Some(Finding::warning(
         Check::Pools,
-        format!("{} images on Ceph are named for nodes that this cluster does not have, such as {first}", images.len()),
+        format!("{} {what} are named for nodes that this cluster does not have, such as {first}", held.len()),
         "they are of a removed node or of another cluster, and waifud keeps them",
-        format!(
-            "list them: rbd ls {pool} | grep _{holder}_; delete one that you do not need: rbd snap purge IMAGE && rbd rm IMAGE"
-        ),
+        format!("list them: {list} | grep _{holder}_; delete one that you do not need: {delete}"),
     ))
+}
+
+/// One host alone can prove nothing, and needs no proof.
+fn judge_proof(pool: &PoolStatus, nodes: &[Node]) -> Option<Finding> {
+    let name = &pool.settings.name;
+    let hosts = nodes.iter().filter(|node| node.pools.contains_key(name)).count();
+    (pool.is_unproven && hosts > 1).then(|| {
+        let remedy = "switch locking on at the server; the hosts try again by themselves";
+        Finding::warning(Check::Pools, unproven(name), "its VMs cannot fail over by themselves", remedy)
+    })
 }
 
 /// A name can stand for different pools on different nodes, which then share nothing.
@@ -222,13 +241,13 @@ fn judge_namesakes(me: NodeId, nodes: &[Node]) -> Option<Finding> {
     let own = &nodes.iter().find(|node| node.id == me)?.pools;
     let mut pairs = nodes.iter().flat_map(|node| own.keys().map(move |pool| (node, pool)));
     let (other, pool) = pairs.find(|(node, pool)| {
-        is_on_ceph(own, pool) && is_on_ceph(&node.pools, pool) && !is_shared([own, &node.pools], pool)
+        is_shareable(own, pool) && is_shareable(&node.pools, pool) && !is_shared([own, &node.pools], pool)
     })?;
     Some(Finding::warning(
         Check::Pools,
-        format!("pool {pool} is another pool on Ceph than the one that {} calls so", other.name),
+        format!("pool {pool} is another one than the one that {} calls so", other.name),
         "VMs cannot fail over between the two nodes",
-        "compare pool and config below [[pool]] in their configurations",
+        "compare which servers they reach, their /etc/ceph/ceph.conf, and any [[pool]] of that name in their waifud.toml",
     ))
 }
 
@@ -262,6 +281,7 @@ impl Probe for PoolMonitor {
         let mut statuses = self.statuses.borrow().clone();
         statuses.retain(|pool| hanging.iter().all(|other| other.settings.name != pool.settings.name));
         let mut findings: Vec<_> = hanging.iter().chain(&statuses).map(judge).collect();
+        findings.extend(self.follower.findings());
         findings.extend(self.foreign.lock().first().map(|dataset| {
             let seen = format!("another program has created {dataset} on a disk that is deleted now");
             Finding::warning(
@@ -278,6 +298,7 @@ impl Probe for PoolMonitor {
         match self.consensus.read(move |view| Ok((view.vms_on(me)?, view.nodes()?))).await {
             Ok((vms, nodes)) => {
                 findings.extend(judge_leftovers(self.jobs.pools.holders(), &nodes));
+                findings.extend(statuses.iter().filter_map(|pool| judge_proof(pool, &nodes)));
                 findings.extend(judge_namesakes(me, &nodes));
                 findings.extend(vms.iter().filter_map(|vm| {
                     let Diagnosis { seen, remedy } = self.jobs.danger(vm.id)?;

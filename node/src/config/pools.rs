@@ -1,14 +1,16 @@
 //! Reads the `[[pool]]` sections. There can be several, so they have no flags or environment variables.
 
 use super::{Config, parse::unknown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
-use waifud_model::{name::PoolName, size::ByteSize, storage::PoolKind};
+use waifud_model::{
+    name::PoolName,
+    size::ByteSize,
+    storage::{POOLS_MAX, PoolKind, PoolSource, SourceKind, is_ceph_word},
+};
 use waifud_storage::volumes::{CephAccess, PoolSettings};
 
 pub(super) const SECTION: &str = "pool";
-/// The readings of all pools must fit into one value of gossip.
-const POOLS_MAX: usize = 32;
 
 /// Reports each error to `wrong`, with its offset in the file.
 pub(super) fn parse(at: usize, sections: &DeValue<'_>, wrong: &mut impl FnMut(usize, String)) -> Vec<PoolSettings> {
@@ -31,12 +33,13 @@ fn parse_pool(table: &DeTable<'_>) -> Result<PoolSettings, String> {
         table.get(key).map(|value| value.get_ref().as_str().ok_or(format!("{key} must be in quotes"))).transpose()
     };
     let needed = |key| given(key)?.ok_or(format!("needs the key {key}"));
-    let (kind, place_key) = match needed("kind")? {
-        "dir" => (PoolKind::Dir, "path"),
-        "zfs" => (PoolKind::Zfs, "dataset"),
-        "rbd" => (PoolKind::Rbd, "pool"),
+    let (source, place_key) = match needed("kind")? {
+        "dir" => (SourceKind::Dir, "path"),
+        "zfs" => (SourceKind::Zfs, "dataset"),
+        "rbd" => (SourceKind::Ceph, "pool"),
         other => return Err(format!("kind: {other:?} is not dir, zfs or rbd")),
     };
+    let kind = source.pool_kind();
     let mut keys = vec!["name", "kind", place_key, "reserve"];
     keys.extend(["user", "config", "keyring"].iter().filter(|_| kind == PoolKind::Rbd));
     if let Some(key) = table.keys().map(|key| key.get_ref().as_ref()).find(|key| !keys.contains(key)) {
@@ -50,42 +53,31 @@ fn parse_pool(table: &DeTable<'_>) -> Result<PoolSettings, String> {
         return Err("name: default is the pool in [node] data_dir; choose another name".to_owned());
     }
     let place = needed(place_key)?.trim_end_matches('/').to_owned();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.:/".contains(c);
-    match kind {
-        PoolKind::Dir if !place.starts_with('/') => return Err(format!("path: {place:?} is not an absolute path")),
-        PoolKind::Zfs if !place.starts_with(char::is_alphabetic) || !place.chars().all(is_plain) => {
-            return Err(format!("dataset: {place:?} is not a name such as tank or tank/data, without spaces"));
-        }
-        PoolKind::Rbd if !is_word(&place) => {
-            return Err(format!("pool: {place:?} is not the name of a pool, such as vms"));
-        }
-        _ => {}
+    // A path of the configuration may have `..`.
+    if kind != PoolKind::Dir || !place.starts_with('/') {
+        PoolSource::new(source, &place).map_err(|why| format!("{place_key}: {why}"))?;
     }
     let ceph =
         (kind == PoolKind::Rbd).then(|| access(given("user")?, given("config")?, given("keyring")?)).transpose()?;
     let reserve =
         given("reserve")?.map(str::parse::<ByteSize>).transpose().map_err(|error| format!("reserve: {error}"))?;
-    Ok(PoolSettings { name, kind, place, reserve, ceph })
-}
-
-/// QEMU takes the names and paths for Ceph in one text, in which other characters have meanings.
-fn is_word(text: &str) -> bool {
-    text.starts_with(char::is_alphanumeric) && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+    Ok(PoolSettings { name, kind, place, reserve, ceph, source: None })
 }
 
 fn access(user: Option<&str>, config: Option<&str>, keyring: Option<&str>) -> Result<CephAccess, String> {
-    let user = user.map_or("waifud", |user| user.trim_start_matches("client.")).to_owned();
-    if !is_word(&user) {
+    let user = user.map_or(CephAccess::USER, |user| user.trim_start_matches("client.")).to_owned();
+    if !is_ceph_word(&user) {
         return Err(format!("user: {user:?} is not the name of a user of Ceph, such as waifud"));
     }
-    let path = |key: &str, given: Option<&str>, default: String| match given {
-        Some(path) if !path.starts_with('/') || !is_word(&path.replace('/', "a")) => {
+    let path = |key: &str, given: Option<&str>, default: PathBuf| match given {
+        Some(path) if !path.starts_with('/') || !is_ceph_word(&path.replace('/', "a")) => {
             Err(format!("{key}: {path:?} is not an absolute path of letters, digits and _-."))
         }
-        _ => Ok(given.map_or(default, str::to_owned).into()),
+        _ => Ok(given.map_or(default, PathBuf::from)),
     };
-    let keyring = path("keyring", keyring, format!("/etc/ceph/ceph.client.{user}.keyring"))?;
-    Ok(CephAccess { config: path("config", config, "/etc/ceph/ceph.conf".to_owned())?, keyring, user })
+    let usual = CephAccess::usual(&user);
+    let keyring = path("keyring", keyring, usual.keyring)?;
+    Ok(CephAccess { config: path("config", config, usual.config)?, keyring, user })
 }
 
 /// The pools that have the name or the place of another one.

@@ -32,7 +32,7 @@ use crate::{
     doctor::{FilesProbe, NodeDoctor},
     facts::{self, Facts},
     guests::{self, forwards::Networks},
-    host::{clock, layout::Layout, memory, systemd, threads::PeerThread, watchdog},
+    host::{clock, layout::Layout, memory, systemd, threads::PeerThread, updates, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
         https,
@@ -291,6 +291,7 @@ impl LocalNode {
             doctor: doctor.clone(),
         };
         doctor.add_probe(Arc::new(FilesProbe(config.node.data_dir.clone())));
+        until_stop(Box::pin(updates::watch(doctor.clone(), gossip.clone(), periodic.clone())));
         let app = self.vms.app(config, ports);
         until_stop(Box::pin(waifud_control::feature_level::maintain(app.control.clone())));
         until_stop(Box::pin(waifud_control::moves::evacuation::maintain(app.control.clone())));

@@ -208,7 +208,7 @@ impl VmService {
             disk_copier: Arc::new(self.storage.clone()),
             snapshots: Arc::new(self.storage.clone()),
             domains: Arc::new(self.storage.clone()),
-            hardware: Arc::new(MachineHardware::new(config)),
+            hardware: Arc::new(MachineHardware::new(config, self.storage.clone())),
             consoles: Arc::new(self.consoles.clone()),
             agents: Arc::new(self.agents.clone()),
             join_tokens: Arc::new(JoinTokenEncoder),

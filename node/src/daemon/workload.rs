@@ -10,6 +10,7 @@ use super::{
     vm_service::Machine,
 };
 use crate::{
+    cluster::unused_shares,
     config::Config,
     guests::{closed::Follower, firewall::Keeper, storage_servers::Finder},
     host::layout::Layout,
@@ -62,6 +63,7 @@ pub(super) struct Workload {
     network: JoinHandle<()>,
     closed: JoinHandle<()>,
     storage_servers: JoinHandle<()>,
+    unused_shares: JoinHandle<()>,
     network_probe: Arc<NetworkProbe>,
     firewall: Arc<Keeper>,
     firewall_task: JoinHandle<()>,
@@ -101,7 +103,7 @@ impl Workload {
         })?);
         let guests = network_layout(config, cluster, record);
         let dir = layout.cluster().root().to_owned();
-        let finder = Finder::new(config, layout, consensus.clone());
+        let finder = Finder::new(pools.clone(), layout, consensus.clone());
         let links = (consensus.clone(), gossip.clone());
         let closed = Follower::new(record.id, config, dir.clone(), links, observer.observed(), finder.found()).await;
         let is_drill = layout.drill().exists();
@@ -138,13 +140,14 @@ impl Workload {
             gossip: gossip.clone(),
             consensus: consensus.clone(),
             hypervisor: hypervisor.clone(),
-            pools,
+            pools: pools.clone(),
         };
         let workload = Self {
             hypervisor,
             network: tokio::spawn(network_task),
             closed: tokio::spawn(closed.run(periodic.clone())),
             storage_servers: tokio::spawn(finder.run(periodic.clone())),
+            unused_shares: tokio::spawn(unused_shares::release(pools, consensus.clone(), periodic.clone())),
             network_probe,
             firewall_task: tokio::spawn(Arc::clone(&firewall).run(periodic.clone())),
             firewall,
@@ -176,6 +179,7 @@ impl Workload {
         self.firewall_task.abort();
         self.closed.abort();
         self.storage_servers.abort();
+        self.unused_shares.abort();
         self.base_images_task.abort();
         self.image_copier.abort();
         self.garbage.abort();

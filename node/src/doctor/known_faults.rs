@@ -1,13 +1,23 @@
 //! Warns in time of faults in the host's packages: firmware that Debian 13 drops, and a ZFS that damages encrypted snapshots.
 
 use async_trait::async_trait;
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 use tokio::process::Command;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_control::ports::Probe;
-use waifud_model::{hardware::Firmware, ids::NodeId, import::Loader, name::VmName, storage::PoolKind};
+use waifud_model::{
+    hardware::Firmware,
+    ids::NodeId,
+    import::Loader,
+    name::{PoolName, VmName},
+    storage::{PoolKind, SourceKind},
+};
 use waifud_storage::volumes::PoolSettings;
 
 #[derive(Debug)]
@@ -25,8 +35,12 @@ impl Probe for KnownFaults {
 
     async fn findings(&self) -> Vec<Finding> {
         let me = self.me;
-        let mut found = match self.consensus.read(move |view| view.vms_on(me)).await {
-            Ok(vms) => {
+        let on_zfs = self.pools.iter().filter(|pool| pool.kind == PoolKind::Zfs);
+        let mut datasets = BTreeMap::from_iter(on_zfs.map(|pool| (pool.name.clone(), pool.place.clone())));
+        let mut found = match self.consensus.read(move |view| Ok((view.vms_on(me)?, view.settings()?.pools))).await {
+            Ok((vms, pools)) => {
+                let on_zfs = pools.into_iter().filter(|pool| pool.is_on(me) && pool.source.kind == SourceKind::Zfs);
+                datasets.extend(on_zfs.map(|pool| (pool.name, pool.source.place)));
                 let with_uefi = vms.iter().filter(|vm| vm.spec.hardware.firmware == Firmware::Uefi);
                 let pinned = with_uefi.filter_map(|vm| Some((&vm.name, vm.spec.hardware.inherited.loader.as_ref()?)));
                 pinned.filter_map(|(name, loader)| firmware(name, loader, Path::new("/var/lib/dpkg"))).collect()
@@ -34,8 +48,8 @@ impl Probe for KnownFaults {
             Err(error) => vec![Finding::unknown(Check::Packages, chain(&error))],
         };
         let version = fs::read_to_string("/sys/module/zfs/version").unwrap_or_default();
-        for pool in self.pools.iter().filter(|pool| pool.kind == PoolKind::Zfs && damages_snapshots(&version)) {
-            found.extend(encrypted(pool, version.trim()).await);
+        for (pool, dataset) in datasets.iter().filter(|_| damages_snapshots(&version)) {
+            found.extend(encrypted(pool, dataset, version.trim()).await);
         }
         found
     }
@@ -73,14 +87,13 @@ fn damages_snapshots(version: &str) -> bool {
     matches!(numbers[..], [2, 0 | 1, _] | [2, 2, ..8] | [2, 3, ..3])
 }
 
-async fn encrypted(pool: &PoolSettings, version: &str) -> Option<Finding> {
+async fn encrypted(pool: &PoolName, dataset: &str, version: &str) -> Option<Finding> {
     // The check of the pools reports a dataset that cannot be read.
-    let asked =
-        Command::new("zfs").args(["get", "-Ho", "value", "encryption", &pool.place]).kill_on_drop(true).output();
+    let asked = Command::new("zfs").args(["get", "-Ho", "value", "encryption", dataset]).kill_on_drop(true).output();
     asked.await.ok()?.stdout.starts_with(b"aes").then(|| {
         Finding::warning(
             Check::Packages,
-            format!("pool {} is encrypted, and ZFS {version} has a known fault with that", pool.name),
+            format!("pool {pool} is encrypted, and ZFS {version} has a known fault with that"),
             "backups, replicas and moves can damage its snapshots, and then fail",
             "install ZFS 2.2.8, 2.3.3 or newer, and reboot; Debian 13 has that, but the backports of Debian 12 do not",
         )

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, process::Stdio};
 use tokio::{process::Command, time::timeout};
 use waifud_control::ports::{HostSwitch, Switch};
-use waifud_model::reboot::PATIENCE;
+use waifud_model::{ids::TaskId, reboot::PATIENCE};
 
 #[derive(Debug)]
 pub(crate) struct Commands {
@@ -44,7 +44,7 @@ fn boot() -> Option<String> {
 }
 
 /// Debian writes the first file only for some packages, and for kernels only if unattended-upgrades is installed.
-fn needs_reboot(root: &Path) -> Option<String> {
+pub(super) fn needs_reboot(root: &Path) -> Option<String> {
     if root.join("run/reboot-required").exists() {
         return Some("/run/reboot-required exists".to_owned());
     }
@@ -74,16 +74,29 @@ impl HostSwitch for Commands {
 
     async fn switch(&self, switch: Switch) -> Result<(), String> {
         let (program, arguments) = self.of(switch).ok_or("its configuration forbids that")?;
-        let mut command = Command::new(program);
-        command.args(arguments).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
-        let output = timeout(PATIENCE, command.output()).await.map_err(|_| format!("{program} does not end"))?;
-        let output = output.map_err(|error| format!("{program} could not be run: {error}"))?;
-        let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(format!("{program} failed ({}) {said}", output.status).trim().to_owned())
-        }
+        run(program, arguments).await
+    }
+
+    fn can_update(&self) -> bool {
+        let unit = Path::new("/etc/systemd/system/waifud-update@.service").read_link();
+        super::updates::is_possible() && !unit.is_ok_and(|to| to == Path::new("/dev/null"))
+    }
+
+    async fn update(&self, id: TaskId) -> Result<bool, String> {
+        super::updates::upgrade(id).await
+    }
+}
+
+pub(super) async fn run(program: &str, arguments: &[String]) -> Result<(), String> {
+    let mut command = Command::new(program);
+    command.args(arguments).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
+    let output = timeout(PATIENCE, command.output()).await.map_err(|_| format!("{program} does not end"))?;
+    let output = output.map_err(|error| format!("{program} could not be run: {error}"))?;
+    let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!("{program} failed ({}) {said}", output.status).trim().to_owned())
     }
 }
 

@@ -3,13 +3,16 @@
 use std::{path::Path, process::Stdio, time::Duration};
 use tokio::{process::Command, time::timeout};
 
+/// systemd keeps these links for its journal. If a later one does not, the daemon's is missing too.
+pub(super) fn is_active(unit: &str) -> bool {
+    Path::new(&format!("/run/systemd/units/invocation:{unit}")).is_symlink()
+}
+
 /// The units for the host's shutdown that are not active beside the daemon's.
 pub(crate) fn inactive_units() -> impl Iterator<Item = &'static str> {
-    // systemd keeps these links for its journal. If a later one does not, the daemon's is missing too.
-    let is_active = |unit: &str| Path::new(&format!("/run/systemd/units/invocation:{unit}")).is_symlink();
     ["waifud-guests.service", "waifud-moves.service"]
         .into_iter()
-        .filter(move |unit| is_active("waifud.service") && !is_active(unit))
+        .filter(|unit| is_active("waifud.service") && !is_active(unit))
 }
 
 /// Whether the whole host is about to reboot or to power off.

@@ -7,6 +7,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, ToSocketAddrs as _},
     path::{Component, Path, PathBuf},
 };
+use waifud_common::nfs::Share;
 use waifud_model::firewall::{Server, ServerKind};
 
 /// As many symbolic links as Linux follows.
@@ -26,6 +27,11 @@ struct Mount {
 pub fn of_directory(dir: &Path) -> BTreeSet<Server> {
     let [mounted, planned] = ["/proc/self/mounts", "/etc/fstab"].map(|path| fs::read(path).unwrap_or_default());
     among(dir, &mounts(&mounted), &mounts(&planned))
+}
+
+/// It blocks, and may look up a name.
+pub fn of_share(share: &Share) -> BTreeSet<Server> {
+    addresses(share.server()).into_iter().map(|address| Server(ServerKind::Nfs, address)).collect()
 }
 
 /// The IPv4 addresses in a list such as `[v2:10.0.0.1:3300,v1:10.0.0.1:6789] mon-b`. It looks up names.

@@ -93,5 +93,5 @@ doctor_is_content() {
 	grep -qP '\tlibvirt\twell\t' findings || { cat findings && false; }
 	# A user's machine may deserve warnings, such as for its firewall.
 	[ -z "$top" ] || { not grep -vP '\t(well|warning|unknown)\t' findings; return; }
-	not grep -vP '\twell\t|\t(kvm|backup coverage)\twarning\t|\t(clock|nodes|mesh)\tunknown\t|does not answer at its address' findings
+	not grep -vP '\twell\t|\t(kvm|backup coverage|updates)\twarning\t|\t(clock|nodes|mesh)\tunknown\t|does not answer at its address' findings
 }

@@ -49,11 +49,14 @@ fn ledger_of_the_whole_product_holds() {
         ("--replicas", "4"),
         ("--backups", "4"),
         ("--failovers", "6"),
+        ("--shares", "6"),
         ("--leases", "8"),
         ("--healing", "4"),
         ("--devices", "4"),
+        ("--pools", "2"),
         ("--power", "4"),
         ("--schedules", "2"),
+        ("--apps", "8"),
         ("--rounds", "40"),
     ];
     for (scenario, seeds) in all {

@@ -29,6 +29,7 @@ mod openapi;
 mod own_certificate;
 mod placement;
 mod plans;
+mod pools;
 mod quorum;
 mod rebuilding;
 mod refresh;

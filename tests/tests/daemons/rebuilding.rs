@@ -53,6 +53,7 @@ fn furnish(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
         "node set n2 --overcommit-disk 1",
         "node label n1 zone=a",
         "device add media --node n2 --dir /media",
+        "pool add big --dir /var/lib/waifud --node n1,n2 --reserve 1G",
         "template catalog add own --url https://example.org/own.qcow2",
         &format!("apply -f {}", targets.text("defaults.yaml")),
         "net peer add laptop --key BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA=",

@@ -9,7 +9,7 @@ use super::{
     cells::{expect, snapshots, write},
     guest::Guest,
     moves::run,
-    support::{ctl, print_measurement, refused, says, tiny, until, with_tiny},
+    support::{ctl, print_measurement, refused, says, shows, tiny, until, with_tiny},
 };
 use anyhow::{Context as _, Result};
 use waifud_model::observed::VmState;
@@ -28,13 +28,6 @@ fn ceph(cluster: &Cluster) -> Ceph<'_> {
     Ceph(cluster.host(4))
 }
 
-/// Waits until a command prints these words, whatever its status.
-async fn shows(cluster: &Cluster, node: usize, line: &str, words: &str) -> Result<()> {
-    let output = || cluster.waifuctl(node, &Vec::from_iter(line.split(' ')));
-    let output = || output().map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    wait(words, async || output().ok()?.contains(words).then_some(())).await.with_context(|| format!("{:?}", output()))
-}
-
 /// So many nodes with the pool `ceph`, which is on n4.
 async fn with_ceph(nodes: usize) -> Result<Cluster> {
     let lab = Lab::new(4)?;
@@ -44,6 +37,22 @@ async fn with_ceph(nodes: usize) -> Result<Cluster> {
         shows(&cluster, 1, &format!("node show n{node}"), "ceph (rbd): ok").await?;
     }
     Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pool_is_added_while_the_nodes_run() -> Result<()> {
+    let cluster = with_tiny(Cluster::start_on(Lab::new(4)?, 2, WITH_GUESTS).await?)?;
+    ceph(&cluster).start()?;
+    refused(&cluster, 1, &["pool", "add", "ceph", "--ceph", "vms"], "copy /etc/ceph/ceph.conf")?;
+    (1..=2).try_for_each(|node| ceph(&cluster).give_files_to(cluster.host(node)))?;
+    refused(&cluster, 1, &["pool", "add", "ceph", "--ceph", "none"], "not all hosts can use")?;
+    on(&cluster, "pool add ceph --ceph vms")?;
+    let web = tiny(&cluster, "web", "n2", &ON_CEPH).await?;
+    write(&cluster, &web, 0, 'a')?;
+    on(&cluster, "migrate web --to n1")?;
+    expect(&cluster, &Guest::named(&cluster, "web")?, "a").await?;
+    on(&cluster, "delete web --now --yes")?;
+    wait("the deletion of the pool", async || on(&cluster, "pool delete ceph").ok()).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,7 +129,7 @@ async fn lent_image_is_not_offered_for_deletion(cluster: &Cluster, web: &Guest) 
     let image = format!("vms/waifud-vm_{}_0_{target}_1-lent", web.id);
     ceph(cluster).run(&format!("rbd create --size 1M {image}"))?;
     let dry_run = ["migrate", "web", "--dry-run"];
-    wait("n2 to see it", async || refused(cluster, 1, &dry_run, "still has its images on Ceph").ok()).await?;
+    wait("n2 to see it", async || refused(cluster, 1, &dry_run, "still has its shared disks").ok()).await?;
     let unclaimed = on(cluster, "disk list --unclaimed -o name")?;
     assert!(!unclaimed.contains(&format!("{}.qcow2", web.id)), "{unclaimed}");
     ceph(cluster).run(&format!("rbd rm --no-progress {image}")).map(drop)

@@ -1,8 +1,9 @@
 //! Runs the panel's browser tests, which are in `web/panel/test/browser`, in a real Chromium.
 //!
 //! `real.mjs` uses three nodes and one guest over HTTPS, and asks this test to kill daemons. `invented.mjs` needs no node:
-//! it serves the built panel with answers that real nodes do not give on demand.
+//! it serves the built panel with answers that real nodes do not give on demand. `real-app.mjs` uses a real app.
 
+use super::support::ctl;
 use anyhow::{Context, Result, ensure};
 use std::{
     io::{BufRead as _, BufReader, Read as _},
@@ -12,7 +13,7 @@ use std::{
 };
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
-    lab::{Lab, Tailscaled, tiny_image},
+    lab::{Lab, Registry, Tailscaled, apps_image, tiny_image},
 };
 
 const PANEL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web/panel");
@@ -79,6 +80,25 @@ async fn panel_manages_a_guest_and_outlives_its_node() -> Result<()> {
             cluster.daemon(index.parse()?).kill9()?;
         }
         Ok(())
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes; tests/lab/test.sh apps_panel runs it"]
+async fn panel_runs_a_real_app() -> Result<()> {
+    let image = apps_image()?.display().to_string();
+    let cluster = Cluster::start_on(Lab::new(2)?, 1, WITH_GUESTS).await?;
+    let laptop = cluster.host(2);
+    let _registry = Registry::start(laptop)?;
+    ctl(&cluster, 1, &["template", "add", "apps", "--file", &image])?;
+    let mut node = laptop.command("node");
+    node.env("PANEL_N1", cluster.host(1).address().to_string())
+        .env("PANEL_REGISTRY", format!("{}:5000", laptop.address()))
+        .env("PANEL_TOKEN", ctl(&cluster, 1, &["token", "create", "--role", "operator"])?.trim());
+    Registry::push(laptop, "web", "1")?;
+    run_script(node, "real-app.mjs", |line| match line.strip_prefix("push: ") {
+        Some(version) => Registry::push(laptop, "web", version),
+        None => Ok(()),
     })
 }
 

@@ -101,3 +101,10 @@ pub(crate) fn refused(cluster: &Cluster, node: usize, arguments: &[&str], words:
     );
     Ok(())
 }
+
+/// Waits until a command prints these words, whatever its status.
+pub(crate) async fn shows(cluster: &Cluster, node: usize, line: &str, words: &str) -> Result<()> {
+    let output = || cluster.waifuctl(node, &Vec::from_iter(line.split(' ')));
+    let output = || output().map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+    wait(words, async || output().ok()?.contains(words).then_some(())).await.with_context(|| format!("{:?}", output()))
+}

@@ -174,6 +174,8 @@ pub struct AppPlan {
     /// The files and directories that the stack mounts or builds from. They are relative to the project's directory, or
     /// absolute if they are elsewhere in the VM.
     pub paths: Vec<String>,
+    /// Those that only builds use, each with its Dockerfiles. A client may leave out what `.dockerignore` lists there.
+    pub contexts: BTreeMap<String, Vec<String>>,
     /// What differs, such as `file compose.yaml` or `service web`. Empty if `up` would change nothing.
     pub changes: Vec<String>,
     /// Whether a service that exists gets another image.

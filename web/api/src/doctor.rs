@@ -135,6 +135,8 @@ pub enum Check {
     Disks,
     /// Does libvirt have domains of other programs?
     Domains,
+    /// Are the drives and arrays healthy?
+    Drives,
     /// Is a guest emulated although its node has KVM?
     Emulation,
     /// Can expired VMs be handled?
@@ -191,6 +193,8 @@ pub enum Check {
     Templates,
     /// Does the host know the cluster's time zone?
     TimeZone,
+    /// Does the host wait for security updates, or for a reboot after them?
+    Updates,
     /// Are the VMs in their desired state?
     Vms,
     /// A check that only a newer server knows. Nodes of 0.4.0 also send it for every check after `redis`.
@@ -223,6 +227,7 @@ impl fmt::Display for Check {
             Self::Devices => "devices",
             Self::Disks => "disks",
             Self::Domains => "domains",
+            Self::Drives => "drives",
             Self::Expiry => "expiry",
             Self::Failover => "failover",
             Self::Fence => "fence",
@@ -250,6 +255,7 @@ impl fmt::Display for Check {
             Self::Systemd => "systemd",
             Self::Templates => "templates",
             Self::TimeZone => "time zone",
+            Self::Updates => "updates",
             Self::Vms => "VMs",
             Self::Other => "other",
         })

@@ -87,6 +87,9 @@ pub struct Node {
     /// What it really used in the last half minute. Absent while it is silent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<crate::usage::NodeUsage>,
+    /// The updates of its host's packages. Absent while it is silent, without systemd and apt, and for a token with a scope.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<crate::updates::Updates>,
     /// The URL of its panel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panel: Option<String>,
@@ -117,6 +120,9 @@ pub struct Pool {
     pub name: PoolName,
     /// `dir`, `zfs` or `rbd`; `unknown` if its node could never use it. Newer servers may add values.
     pub kind: String,
+    /// For a pool of the cluster, its kind and place, such as `nfs 192.168.1.5:/vms`. A token with a scope does not see it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// `ok`, `degraded`, `low`, `full` or `unavailable`; `unknown` while its node is silent. Newer servers may add values.
     pub health: String,
     /// What can be allocated to disks.

@@ -10,6 +10,7 @@ mod cloud_init;
 mod device;
 mod kind;
 mod peer;
+mod pool;
 mod safety_rule;
 mod schedules;
 mod settings;
@@ -23,6 +24,7 @@ pub use cloud_init::CloudInitSpec;
 pub use device::DeviceSpec;
 pub use kind::{Info, Kind, Row, SINGLE};
 pub use peer::PeerSpec;
+pub use pool::{PoolSpec, PoolTrial, PoolTrialQuery};
 pub use safety_rule::SafetyRuleSpec;
 pub use schedules::{BackupScheduleSpec, SnapshotScheduleSpec};
 pub use settings::{ClusterSpec, CountMemory, NodeSpec};
@@ -40,6 +42,7 @@ pub const KINDS: &[Row] = &[
     Row::of::<ClusterSpec>(),
     Row::of::<NodeSpec>(),
     Row::of::<DeviceSpec>(),
+    Row::of::<PoolSpec>(),
     Row::of::<CatalogSpec>(),
     Row::of::<CloudInitSpec>(),
     Row::of::<PeerSpec>(),

@@ -182,6 +182,8 @@ pub const DOMAINS: &str = "/api/v1/domains";
 pub const NODE_DEVICES: &str = "/api/v1/nodes/{name}/devices";
 /// `POST` names a device, `DELETE` takes the name away.
 pub const NODE_DEVICE: &str = "/api/v1/nodes/{name}/devices/{device}";
+/// `POST` lets a host try a place for a pool.
+pub const POOL_TRIAL: &str = "/api/v1/nodes/{name}/pools/{pool}/trial";
 /// `POST` takes over a domain and gives the [`Vm`](crate::vm::Vm).
 pub const DOMAIN_IMPORT: &str = "/api/v1/domains/{node}/{uuid}/import";
 /// `POST` gives a VM back to libvirt, with the answer [`Release`](crate::domain::Release).
@@ -206,10 +208,14 @@ pub const NODE_RESTORE: &str = "/api/v1/nodes/{name}/restore";
 pub const CLUSTER_SETTINGS: &str = "/api/v1/cluster/settings";
 /// `PATCH` (the same) gives the node's [`Overcommit`](crate::settings::Overcommit).
 pub const NODE_SETTINGS: &str = "/api/v1/nodes/{name}/settings";
+/// `GET` lists the [`Drive`](crate::drive::Drive)s of all hosts.
+pub const DRIVES: &str = "/api/v1/drives";
 /// `GET` gives a [`HostPower`](crate::power::HostPower).
 pub const NODE_POWER: &str = "/api/v1/nodes/{name}/power";
 /// `POST` (query [`RebootQuery`](crate::power::RebootQuery)), `GET` and `DELETE` give a [`Reboot`](crate::power::Reboot).
 pub const CLUSTER_REBOOT: &str = "/api/v1/cluster/reboot";
+/// `POST` (query [`UpdateQuery`](crate::power::UpdateQuery)) gives a [`Reboot`](crate::power::Reboot).
+pub const CLUSTER_UPDATE: &str = "/api/v1/cluster/update";
 /// `POST` (query [`ShutdownQuery`](crate::power::ShutdownQuery)) and `DELETE` give a [`Shutdown`](crate::power::Shutdown).
 pub const CLUSTER_SHUTDOWN: &str = "/api/v1/cluster/shutdown";
 /// `POST` restores a deleted VM and gives the [`Vm`](crate::vm::Vm).

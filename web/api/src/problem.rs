@@ -212,6 +212,8 @@ pub enum ProblemCode {
     NotNow,
     /// The work on a backup failed.
     BackupFailed,
+    /// The stack of an app has not passed its checks, or has not become healthy.
+    AppFailed,
     /// Internal error. The server's log has details under `request_id`.
     Internal,
     /// A code that only a newer server knows. Nodes of 0.4.0 also send it for problems that had no code then.
@@ -228,7 +230,7 @@ struct Facts {
 
 impl ProblemCode {
     /// All codes that a server of this version sends.
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 50] = [
         Self::Invalid,
         Self::UnsupportedMedia,
         Self::TooLarge,
@@ -277,6 +279,7 @@ impl ProblemCode {
         Self::PoolFull,
         Self::NotNow,
         Self::BackupFailed,
+        Self::AppFailed,
         Self::Internal,
     ];
 
@@ -331,6 +334,7 @@ impl ProblemCode {
             Self::PoolFull => ("pool_full", 409, Exit::Conflict, "A pool has no room"),
             Self::NotNow => ("not_now", 409, Exit::Conflict, "This is not possible now"),
             Self::BackupFailed => ("backup_failed", 502, Exit::Failed, "The work on a backup failed"),
+            Self::AppFailed => ("app_failed", 422, Exit::Failed, "The work on an app failed"),
             Self::Internal => ("internal", 500, Exit::Failed, "Something went wrong in the server"),
             Self::Other => ("other", 500, Exit::Failed, "A problem that this client does not know"),
         };
@@ -444,6 +448,7 @@ mod tests {
             pool_full          409 7
             not_now            409 7
             backup_failed      502 1
+            app_failed         422 1
             internal           500 1
         "#]]
         .assert_eq(&table);

@@ -72,10 +72,10 @@ pub struct ReplicateQuery {
 #[serde(default, deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct FailoverQuery {
-    /// The node for a VM on Ceph. Without it, placement chooses one.
+    /// The node for a VM on Ceph or NFS. Without it, placement chooses one.
     #[param(value_type = Option<String>)]
     pub to: Option<NodeName>,
-    /// Take over even if the VM's node answers, or its guest still reaches Ceph.
+    /// Take over even if the VM's node answers, or its guest still reaches its pool.
     pub force: bool,
     /// Only make the plan. It needs no quorum.
     pub dry_run: bool,
@@ -96,7 +96,7 @@ pub struct FailoverPlan {
     /// Whether its node answers. A move with `restart` to the other node then loses nothing.
     pub owner_answers: bool,
     /// The moment of the disks that it starts with. What its guest wrote later is lost until its old node returns.
-    /// Absent if the replica has no complete copy; only a move is possible then. Absent for a VM on Ceph.
+    /// Absent if the replica has no complete copy; only a move is possible then. Absent for a VM on Ceph or NFS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
     /// When its node was last heard, if that is known and the node is silent.
@@ -104,7 +104,7 @@ pub struct FailoverPlan {
     pub silent_since: Option<Time>,
     /// The changes of its disks that are newer than that moment and are undone, and hardware that it gives up, as text for people.
     pub undone: Vec<String>,
-    /// Whether its disks are on Ceph. No completed write is lost then, and its old guest can never write again.
+    /// Whether its disks are on Ceph or NFS. No completed write is lost then, and its old guest can never write again.
     #[serde(default)]
     pub on_ceph: bool,
     /// Whether a guest still has those disks open, or had within the last half minute.

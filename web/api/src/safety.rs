@@ -32,10 +32,10 @@ pub struct VmSafety {
     /// The newest copy of its disks that would be left. Absent if there is none, so that all would be lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survives_in: Option<Survivor>,
-    /// The moment that this copy has; later writes would be lost. Absent on Ceph, where none are.
+    /// The moment that this copy has; later writes would be lost. Absent on Ceph or NFS, where none are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loses_since: Option<Time>,
-    /// The node that would start it, from its replica or from Ceph.
+    /// The node that would start it, from its replica or from a shared pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub starts_on: Option<NodeName>,
@@ -54,7 +54,7 @@ pub struct VmSafety {
 }
 
 /// Whether a VM has what was asked for: `safe`; `healing` while the cluster mends what it lacks; `short` if that needs a person;
-/// `none` if nothing is asked for, and it is not on Ceph.
+/// `none` if nothing is asked for, and it is not on Ceph or NFS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SafetyState {
@@ -89,6 +89,7 @@ impl FromStr for SafetyState {
 #[serde(rename_all = "snake_case")]
 pub enum Survivor {
     Ceph,
+    Nfs,
     Replica,
     Backup,
 }

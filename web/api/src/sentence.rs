@@ -111,6 +111,8 @@ const PHRASES: &[(&str, &str)] = &[
     ("origin_of_failover=off", "was set to fail over only on request"),
     ("safety_rule+terms", "got a safety rule for {safety_rule}: {terms}"),
     ("safety_rule", "ended the safety rule for {-safety_rule}"),
+    ("cluster_pool+place", "got the pool {cluster_pool}: {place}"),
+    ("cluster_pool", "lost the pool {-cluster_pool}"),
     ("comparisons", "was asked to compare its replica"),
     ("disk_life", "was recreated from {image}"),
     ("disk_life", "was recreated from its template"),

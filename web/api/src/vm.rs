@@ -186,11 +186,11 @@ impl Vm {
 }
 
 impl Hardware {
-    /// True if all its disks are in pools that this node has on Ceph.
-    pub fn is_on_ceph(&self, node: &crate::node::Node) -> bool {
+    /// True if all its disks are in pools that this node has on Ceph or NFS.
+    pub fn is_all_shared(&self, node: &crate::node::Node) -> bool {
         let of_disk = |name| self.disk_pools.get(name).cloned().unwrap_or_default();
         let mut used = self.disks.keys().map(of_disk).chain([self.pool.clone()]);
-        used.all(|name| node.pools.iter().any(|pool| pool.name == name && pool.kind == "rbd"))
+        used.all(|name| node.pools.iter().any(|pool| pool.name == name && matches!(pool.kind.as_str(), "rbd" | "nfs")))
     }
 
     /// True if it has disks outside the pools.

@@ -58,6 +58,7 @@ fn node_json_is_stable() {
         overcommit: None,
         pools: Default::default(),
         used: None,
+        updates: None,
         panel: None,
         name: node_name("n1"),
         id: NodeId::from_random(1),

@@ -13,7 +13,7 @@ use waifud_consensus::{Handle, ReadError, recover::takeovers};
 use waifud_model::{
     command::Command,
     expiry::Expiry,
-    failover::is_on_ceph,
+    failover::is_shareable,
     ids::{NodeId, VmId},
     name::PoolName,
     side_files::EXPIRIES,
@@ -96,13 +96,13 @@ impl Counter {
     }
 }
 
-/// A pool of a VM that would not keep its disks after a deletion. On Ceph, nothing is erased early.
+/// A pool of a VM that would not keep its disks after a deletion. In a shared one, nothing is erased early.
 pub async fn pool_without_room(control: &Control, vm: &Vm) -> Result<Option<PoolName>, ReadError> {
     let node = vm.node;
     let Some(owner) = control.consensus.read(move |view| view.node(node)).await? else { return Ok(None) };
     let readings = control.observer.pools(node);
     let is_full = |pool: &&PoolName| {
-        !is_on_ceph(&owner.pools, pool) && readings.get(*pool).is_some_and(|pool| pool.health.keeps_no_deleted())
+        !is_shareable(&owner.pools, pool) && readings.get(*pool).is_some_and(|pool| pool.health.keeps_no_deleted())
     };
     Ok(vm.spec.disks().map(|(pool, _)| pool).find(is_full).cloned())
 }

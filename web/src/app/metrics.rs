@@ -12,13 +12,13 @@ use prometheus_client::{
     metrics::{
         counter::{ConstCounter, Counter},
         family::Family,
-        gauge::Gauge,
+        gauge::{ConstGauge, Gauge},
         histogram::Histogram,
     },
     registry::Registry,
 };
 use std::{collections::BTreeMap, fmt, sync::atomic::AtomicU64, time::Duration};
-use waifud_api::{backup::BackupStatus, replica::Replica, time::Time};
+use waifud_api::{backup::BackupStatus, drive::Drive, replica::Replica, time::Time, updates::Updates};
 use waifud_control::ports::{GuestCounters, HostReadings};
 use waifud_model::size::ByteSize;
 use waifud_tasks::LastRound;
@@ -133,6 +133,8 @@ pub(crate) struct Gauges {
     /// The last round of each kind of periodic work.
     pub(crate) periodic: BTreeMap<&'static str, LastRound>,
     pub(crate) host: HostReadings,
+    pub(crate) drives: Vec<Drive>,
+    pub(crate) updates: Option<Updates>,
     pub(crate) applied: u64,
     pub(crate) last_log: u64,
     /// Transactions of the local log since the start.
@@ -187,6 +189,27 @@ fn register_host(now: &mut Registry, host: &HostReadings) {
         expiry.get_or_create(&OfCertificate { certificate: (*certificate).to_owned() }).set(gauge_value(at.0 / 1000));
     }
     now.register("certificate_expiry_timestamp_seconds", "When a certificate of this node expires", expiry);
+}
+
+fn register_drives(now: &mut Registry, all: &[Drive]) {
+    let [health, wear, temperature] = std::array::from_fn(|_| Family::<Vec<(&str, String)>, Gauge>::default());
+    // The encoder does not escape, and a drive chooses its own serial number.
+    let plain = |text: &str| text.replace(|c: char| !c.is_ascii_graphic() || "\"\\".contains(c), "_");
+    for drive @ Drive { name, reading, .. } in all {
+        let mut labels = vec![("drive", plain(name)), ("id", plain(drive.id()))];
+        for (family, value) in
+            [(&wear, reading.wear.map(i64::from)), (&temperature, reading.temperature.map(i64::from))]
+        {
+            if let Some(value) = value {
+                family.get_or_create(&labels).set(value);
+            }
+        }
+        labels.push(("health", reading.health.to_string()));
+        health.get_or_create(&labels).set(1);
+    }
+    now.register("drive_health", "1 for the present health of each drive and array", health);
+    now.register("drive_wear_percent", "How much of its rated writes each drive has had", wear);
+    now.register("drive_temperature_celsius", "Temperature of each drive that is awake", temperature);
 }
 
 fn register_backups(now: &mut Registry, all: &[BackupStatus]) {
@@ -298,6 +321,14 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     now.register("vm_app_unhealthy", help, by_vm(&gauges.sick_apps));
     register_host(&mut now, &gauges.host);
     register_periodic(&mut now, &gauges.periodic);
+    if let Some(Updates { pending, security, needs_reboot, .. }) = &gauges.updates {
+        now.register("updates_pending", "Packages that apt would upgrade", ConstGauge::new(*pending));
+        now.register("updates_security", "Those of them for security", ConstGauge::new(*security));
+        now.register("reboot_needed", "1 if updates need a reboot", ConstGauge::new(u32::from(needs_reboot.is_some())));
+    }
+    if !gauges.drives.is_empty() {
+        register_drives(&mut now, &gauges.drives);
+    }
     if !gauges.guests.is_empty() {
         register_guests(&mut now, &gauges.guests);
     }

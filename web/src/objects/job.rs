@@ -43,14 +43,18 @@ impl<'a> Job<'a> {
 
     /// The same for a verb that it has several times.
     pub(super) async fn propose_step(&mut self, step: &str, command: Command) -> Result<()> {
-        let consensus = &self.app.consensus;
         if self.dry_run {
-            consensus.check_level(command.level()).map_err(ControlError::Propose)?;
-            let actor = self.caller.actor.clone();
-            propose::dry_run(consensus, &self.caller.scope, move |view| view.try_setting(&actor, &command)).await?;
-        } else {
-            self.index = self.author(step).propose(consensus, command).await?.index;
+            return self.check(command).await;
         }
+        self.index = self.author(step).propose(&self.app.consensus, command).await?.index;
+        Ok(())
+    }
+
+    /// Asks the rules of a command.
+    pub(super) async fn check(&self, command: Command) -> Result<()> {
+        let (consensus, actor) = (&self.app.consensus, self.caller.actor.clone());
+        consensus.check_level(command.level()).map_err(ControlError::Propose)?;
+        propose::dry_run(consensus, &self.caller.scope, move |view| view.try_setting(&actor, &command)).await?;
         Ok(())
     }
 

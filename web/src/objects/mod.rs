@@ -12,6 +12,7 @@ pub(crate) mod device;
 mod fields;
 mod job;
 mod peer;
+pub(crate) mod pool;
 mod safety_rule;
 mod schedules;
 pub(crate) mod settings;
@@ -37,6 +38,7 @@ const SERVED: [Entry; wire::KINDS.len()] = [
     Entry::of::<wire::ClusterSpec>(),
     Entry::of::<wire::NodeSpec>(),
     Entry::of::<wire::DeviceSpec>(),
+    Entry::of::<wire::PoolSpec>(),
     Entry::of::<wire::CatalogSpec>(),
     Entry::of::<wire::CloudInitSpec>(),
     Entry::of::<wire::PeerSpec>(),

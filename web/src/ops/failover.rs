@@ -1,11 +1,11 @@
 //! Plans and records the failover of a VM. It runs on the node that takes over: only that knows what the replica holds, or
-//! whether it reaches Ceph.
+//! whether it reaches the shared pools.
 
 use super::{place, vm_change};
 use crate::{
     app::App,
     caller::Caller,
-    problem::Failure,
+    problem::{Failure, conflict},
     request::{
         conditional::IfMatch,
         forward::{ANSWER_MAX, HOPS},
@@ -41,10 +41,6 @@ const STARTS_WITHIN: Duration = Duration::from_secs(3);
 /// Longer than the owner waits for the target of a move.
 const PLANS_WITHIN: Duration = Duration::from_mins(1);
 
-fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
-    ControlError::Conflict { code, detail, remedy }.into()
-}
-
 /// The VM, its node, and the node that takes it over.
 pub(crate) async fn find(
     app: &App,
@@ -57,8 +53,9 @@ pub(crate) async fn find(
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
         let id = vm.id;
         propose::dry_run(&app.consensus, &author.scope, move |view| view.try_power(id, expect)).await?;
-        if !failover::is_on_ceph(app, &vm).await? {
-            let (name, detail) = (&vm.name, format!("{} has no replica, and not all its disks are on Ceph", vm.name));
+        if !failover::is_all_shared(app, &vm).await? {
+            let (name, detail) =
+                (&vm.name, format!("{} has no replica, and not all its disks are on Ceph or NFS", vm.name));
             let remedy =
                 format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
             return Err(conflict(ProblemCode::Invalid, detail, remedy));
@@ -129,18 +126,19 @@ pub(crate) async fn run(
         conflict(ProblemCode::InUse, detail, format!("waifuctl migrate {name} --to {to} --restart"))
     };
     if vm.moves.replica.is_none() {
-        let ceph = failover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
+        let is_decided = !query.dry_run && !query.force && !owner_answers;
+        let found = failover::check(app, &author.scope, vm, FailoverPolicy::Manual, is_decided).await?;
         // A drill is a move, in which the owner completes what it has begun.
         if query.force || !owner_answers {
-            failover::check_whole(vm, &ceph)?;
+            failover::check_whole(vm, &found)?;
         }
         failover::check_fence(app, &vm.spec, FenceRights::Block).await?;
-        let plan = FailoverPlan { still_runs: !ceph.watchers.is_empty(), ..plan(None) };
+        let plan = FailoverPlan { still_runs: found.is_in_use(), ..plan(None) };
         return match (query.dry_run, query.force) {
             (true, _) => Ok(Done::unchanged(&app.consensus, plan)),
             (false, false) if owner_answers => Err(move_instead()),
-            (false, false) if plan.still_runs => Err(failover::still_runs(vm, &ceph).into()),
-            (false, _) => Ok(failover::record(app, author, vm, &ceph, FailoverPolicy::Manual).await?.map(|_| plan)),
+            (false, false) if plan.still_runs => Err(failover::still_runs(vm, &found).into()),
+            (false, _) => Ok(failover::record(app, author, vm, &found, FailoverPolicy::Manual).await?.map(|_| plan)),
         };
     }
     let point = app.failovers.replica_point(vm, false).await.map_err(failure_of(vm))?;

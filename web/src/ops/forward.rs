@@ -8,7 +8,7 @@ use crate::{
         shared_answers::{self, Question},
     },
     caller::Caller,
-    problem::Failure,
+    problem::{Failure, conflict},
     request::forward::list_of,
     view,
 };
@@ -139,10 +139,6 @@ pub(super) async fn joined_by(app: &App, vm: &Vm) -> Result<Vec<String>, Failure
 
 fn field(field: &'static str, why: impl Into<String>) -> Failure {
     ControlError::Field { field, why: why.into() }.into()
-}
-
-fn conflict(code: ProblemCode, detail: String, remedy: &str) -> Failure {
-    ControlError::Conflict { code, detail, remedy: remedy.to_owned() }.into()
 }
 
 async fn resolve(app: &App, caller: &Caller, request: ForwardCreate) -> Result<Forward, Failure> {

@@ -145,6 +145,11 @@ impl From<ImportError> for Failure {
     }
 }
 
+/// A request that the present state does not allow.
+pub(crate) fn conflict(code: ProblemCode, detail: String, remedy: impl Into<String>) -> Failure {
+    ControlError::Conflict { code, detail, remedy: remedy.into() }.into()
+}
+
 impl Failure {
     pub(crate) fn problem(&self) -> Problem {
         match self {

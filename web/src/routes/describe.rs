@@ -49,7 +49,8 @@ const IN_GUEST: [&str; 5] = [
 ];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 21] = [
+const UNSEEN: [&str; 22] = [
+    "/api/v1/nodes/{name}/pools/{pool}/trial",
     "/api/v1/nodes/{name}/settings",
     "/api/v1/nodes/{name}/devices/{device}",
     "/api/v1/nodes/{name}/acknowledged/{check}",

@@ -31,6 +31,7 @@ mod nodes;
 mod objects;
 mod openapi;
 pub(crate) mod panel;
+mod pools;
 mod power;
 mod replica;
 mod schema;
@@ -96,6 +97,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(catalog::set, catalog::delete))
         .routes(routes!(nodes::list))
         .routes(routes!(nodes::show, nodes::update, nodes::remove))
+        .routes(routes!(nodes::drives))
         .routes(routes!(power::of_host))
         .routes(routes!(settings::of_node))
         .routes(routes!(nodes::cordon))
@@ -107,6 +109,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(replica::safety))
         .routes(routes!(cluster::status))
         .routes(routes!(power::last_reboot, power::reboot, power::cancel_reboot))
+        .routes(routes!(power::update))
         .routes(routes!(settings::show, settings::of_cluster))
         .routes(routes!(cluster::find))
         .routes(routes!(cluster::upgrade))
@@ -192,6 +195,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(disks::adopt))
         .routes(routes!(devices::scan))
         .routes(routes!(devices::add, devices::remove))
+        .routes(routes!(pools::trial))
         .routes(routes!(domains::list))
         .routes(routes!(domains::import))
         .routes(routes!(domains::release))

@@ -2,7 +2,7 @@
 
 use crate::{
     app::App,
-    auth::roles::{Admin, Viewer},
+    auth::roles::{Admin, Viewer, WholeViewer},
     ops::{
         answer::{changed, gone, part, shown, tagged},
         node_change,
@@ -24,6 +24,7 @@ use axum::{
 };
 use http::StatusCode;
 use waifud_api::{
+    drive::Drive,
     node::{Node, NodeRemoveQuery, NodeUpdate},
     page::{Page, PageQuery},
     problem::Problem,
@@ -135,4 +136,14 @@ pub(super) async fn uncordon(
 ) -> Result<Response, Failure> {
     let done = node_change::cordon(&app, &caller.author(key), name, false, expect).await?;
     Ok(node_changed(done))
+}
+
+/// List the drives, md arrays and ZFS pools of all hosts that answer.
+#[utoipa::path(get, path = "/api/v1/drives", tag = "nodes", operation_id = "list_drives", responses((status = 200, body = Vec<Drive>)))]
+pub(super) async fn drives(_: WholeViewer, State(app): State<App>) -> Json<Vec<Drive>> {
+    let observed = app.observed();
+    let mut all =
+        Vec::from_iter(observed.nodes.values().filter(|seen| seen.alive).flat_map(|seen| seen.drives.clone()));
+    all.sort_by(|a, b| a.node.cmp(&b.node));
+    Json(all)
 }

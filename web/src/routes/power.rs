@@ -1,4 +1,4 @@
-//! The routes that reboot hosts and shut them down.
+//! The routes that update hosts, reboot them and shut them down.
 
 use crate::{
     app::{App, request_id},
@@ -18,7 +18,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use http::{HeaderMap, StatusCode};
-use waifud_api::power::{HostPower, Reboot, RebootQuery, Shutdown, ShutdownQuery};
+use waifud_api::power::{HostPower, Reboot, RebootQuery, Shutdown, ShutdownQuery, UpdateQuery};
 use waifud_model::name::NodeName;
 
 /// Show whether a host needs a reboot, and allows one.
@@ -32,7 +32,7 @@ pub(super) async fn of_host(
     request.answer_on(&caller, Some(name), async |app| Ok(Json(power::here(&app).await?).into_response())).await
 }
 
-/// Show the last reboot of hosts in turn.
+/// Show the last reboot or update of hosts in turn.
 #[utoipa::path(get, path = "/api/v1/cluster/reboot", tag = "cluster", operation_id = "show_reboot",
     responses((status = 200, body = Reboot)))]
 pub(super) async fn last_reboot(_: Admin, State(app): State<App>) -> Result<Json<Reboot>, Failure> {
@@ -50,10 +50,24 @@ pub(super) async fn reboot(
     Query(query): Query<RebootQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, reboot::begin(&app, &caller, &caller.author(key), &query).await?))
+    Ok(changed(StatusCode::OK, reboot::begin(&app, &caller, &caller.author(key), &query, None).await?))
 }
 
-/// Cancel the reboot of hosts, or dismiss one that has stopped. The host whose turn it is gets its VMs back.
+/// Upgrade the packages of one host after the other.
+///
+/// The answer comes when that is recorded. `/cluster/reboot` shows and cancels it.
+#[utoipa::path(post, path = "/api/v1/cluster/update", tag = "cluster", operation_id = "update_cluster",
+    params(UpdateQuery), responses((status = 200, body = Reboot)))]
+pub(super) async fn update(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Query(query): Query<UpdateQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, reboot::update(&app, &caller, &caller.author(key), query).await?))
+}
+
+/// Cancel the reboot or update of hosts, or dismiss one that has stopped. The host whose turn it is gets its VMs back.
 #[utoipa::path(delete, path = "/api/v1/cluster/reboot", tag = "cluster", operation_id = "cancel_reboot",
     responses((status = 200, body = Reboot)))]
 pub(super) async fn cancel_reboot(

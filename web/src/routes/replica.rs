@@ -69,9 +69,9 @@ pub(super) async fn safety(Viewer(caller): Viewer, State(app): State<App>) -> Re
     Ok(Json(waifud_control::safety::view::all(&app, &caller.scope).await?))
 }
 
-/// Start a VM without its node, from its replica or from Ceph. A replica lacks what the guest wrote since the last round.
+/// Start a VM without its node, from its replica or from a shared pool. A replica lacks what the guest wrote since the last round.
 ///
-/// If its node answers, this needs `force`: a move with `restart` loses nothing. It also does while a guest reaches Ceph.
+/// If its node answers, this needs `force`: a move with `restart` loses nothing. It also does while a guest reaches its pool.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/failover", tag = "vms", operation_id = "fail_over_vm",
     params(("name" = String, Path), FailoverQuery),
     responses((status = 202, body = FailoverPlan), (status = 200, body = FailoverPlan, description = "With `dry_run`")))]

@@ -17,7 +17,7 @@ use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved,
 const MAKE_ROOM: &str =
     "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then";
 
-/// `replicated` are the silent nodes with a VM that has a replica or is on Ceph.
+/// `replicated` are the silent nodes with a VM that has a replica or is on Ceph or NFS.
 pub(super) fn advice(
     nodes: &[Node],
     (reserved, replicated): (&BTreeMap<NodeId, Reserved>, &BTreeSet<NodeId>),
@@ -171,7 +171,7 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
     };
     let failover = match has_replicas {
         true => format!(
-            " If it stays off, start its VMs from their replicas or from Ceph: waifuctl failover --from-node {name}."
+            " If it stays off, start its VMs from their replicas or from a shared pool: waifuctl failover --from-node {name}."
         ),
         false => String::new(),
     };

@@ -29,7 +29,9 @@ pub(crate) async fn status(
         for node in silent {
             let vms = view.vms_on(node.id)?;
             found.extend(
-                vms.iter().any(|vm| vm.moves.replica.is_some() || vm.spec.is_on_ceph(&node.pools)).then_some(node.id),
+                vms.iter()
+                    .any(|vm| vm.moves.replica.is_some() || vm.spec.is_all_shared(&node.pools))
+                    .then_some(node.id),
             );
         }
         Ok(found)

@@ -37,6 +37,13 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             ("silent", (quorum_status.voters - quorum_status.alive).into()),
         ]),
         host: waifud_control::ports::HostReadings { pools: app.observer.pools(app.node), ..app.doctor.readings() },
+        drives: app
+            .observed()
+            .seen(app.node)
+            .filter(|_| scope.is_whole())
+            .map(|seen| seen.drives.clone())
+            .unwrap_or_default(),
+        updates: app.observed().seen(app.node).filter(|_| scope.is_whole()).and_then(|seen| seen.updates.clone()),
         backups: view::backup_status::own(app, scope).await?,
         periodic: app.periodic.last_rounds(),
         ..Gauges::default()

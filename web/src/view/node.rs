@@ -9,6 +9,7 @@ use waifud_control::{
 };
 use waifud_model::{
     host::DeviceSource,
+    name::PoolName,
     name::{DeviceName, NodeName},
     node::{Node, Platform},
     placement::Reserved,
@@ -46,9 +47,14 @@ fn device((name, source): (&DeviceName, &DeviceSource)) -> Device {
     Device { name: name.clone(), kind: source.kind().to_owned(), source: source.to_string(), has_hidden_vm: false }
 }
 
-/// Hides the paths of hosts from a token with a scope, and shows it which devices are not free.
+/// Hides the paths and updates of hosts from a token with a scope, and shows it which devices are not free.
 pub(crate) async fn limit_to_scope(app: &App, scope: &Scope, nodes: &mut [wire::Node]) -> Result<(), Failure> {
-    if scope.is_whole() || nodes.iter().all(|node| node.devices.is_empty()) {
+    if scope.is_whole() {
+        return Ok(());
+    }
+    nodes.iter_mut().for_each(|node| node.updates = None);
+    nodes.iter_mut().flat_map(|node| &mut node.pools).for_each(|pool| pool.source = None);
+    if nodes.iter().all(|node| node.devices.is_empty()) {
         return Ok(());
     }
     let mut hidden = app.consensus.read(|view| view.vms_brief()).await?;
@@ -69,6 +75,9 @@ fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result
     } else {
         view.allocated_by_pool(node.id)?
     };
+    let of_cluster = view.settings()?.pools;
+    let source = |name: &PoolName| of_cluster.iter().find(|pool| pool.name == *name && pool.is_on(node.id));
+    let source = |name: &PoolName| source(name).map(|pool| pool.source.to_string());
     let readings = app.observed().alive(node.id).map(|_| app.observer.pools(node.id)).unwrap_or_default();
     let shown = node.pools.iter().map(|(name, pool)| {
         let reading = readings.get(name);
@@ -81,6 +90,7 @@ fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result
         wire::Pool {
             name: name.clone(),
             kind: pool.kind.to_string(),
+            source: source(name),
             health: reading.map_or_else(|| "unknown".to_owned(), |reading| reading.health.to_string()),
             capacity,
             allocated,
@@ -95,6 +105,7 @@ fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result
     let refused = refused.map(|(name, pool)| wire::Pool {
         name: name.clone(),
         kind: "unknown".to_owned(),
+        source: source(name),
         health: pool.health.to_string(),
         capacity: Default::default(),
         allocated: Default::default(),
@@ -122,6 +133,7 @@ fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError
         pools: pools(app, view, node, &reserved)?,
         devices: node.host.devices.iter().map(device).collect(),
         used: observed.alive(node.id).and_then(|_| app.observer.node_usage(node.id)),
+        updates: observed.alive(node.id).and_then(|seen| seen.updates.clone()),
         panel: Some(panel_url(app, node)),
         name: node.name.clone(),
         id: node.id,

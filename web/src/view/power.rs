@@ -1,4 +1,4 @@
-//! Reboots and shutdowns of hosts.
+//! Updates, reboots and shutdowns of hosts.
 
 use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of};
 use waifud_api::{
@@ -21,6 +21,7 @@ pub(crate) async fn here(app: &App) -> Result<HostPower, Failure> {
         needs_reboot: host.needs_reboot().await,
         may_reboot: host.allows(Switch::Reboot),
         may_power_off: host.allows(Switch::PowerOff),
+        may_update: host.can_update(),
         going_down: reboots || app.power.is_shutting_down(),
     })
 }
@@ -36,37 +37,50 @@ pub(crate) async fn of_hosts(app: &App, caller: &Caller, nodes: &[Node]) -> Vec<
 
 pub(crate) async fn last_reboot(app: &App) -> Result<wire::Reboot, Failure> {
     let (reboot, nodes) = app.consensus.read(|view| Ok((view.reboot()?, view.nodes_brief()?))).await?;
-    let Some(Reboot { id, turns, stopped, .. }) = reboot else { return Ok(wire::Reboot::default()) };
+    let Some(Reboot { id, turns, stopped, update, since, .. }) = reboot else { return Ok(wire::Reboot::default()) };
     let hosts = turns.iter().filter_map(|turn| {
         let node = nodes.iter().find(|node| node.id == turn.node)?.name.clone();
         Some(RebootHost { node, phase: turn.phase.to_string(), reason: None })
     });
-    Ok(wire::Reboot { id: Some(id), hosts: hosts.collect(), stopped, notes: Vec::new() })
+    let has_begun = turns.first().is_some_and(|turn| turn.phase > TurnPhase::Waiting);
+    let begins_at = (!has_begun && since > app.clock.now()).then(|| since.into());
+    let update = update.map(|update| wire::HostUpdate { reboot_if_needed: update.reboots, begins_at });
+    Ok(wire::Reboot { id: Some(id), hosts: hosts.collect(), stopped, notes: Vec::new(), update })
 }
 
 pub(crate) async fn advice(app: &App) -> Result<Vec<Advice>, Failure> {
-    let wire::Reboot { hosts, stopped, .. } = last_reboot(app).await?;
-    let open = Vec::from_iter(hosts.iter().filter(|host| host.phase != TurnPhase::Done.to_string()));
-    let names = Vec::from_iter(open.iter().map(|host| host.node.as_str()));
+    let last = last_reboot(app).await?;
+    let (noun, names) = (last.noun(), Vec::from_iter(last.open().map(|host| host.node.as_str())));
+    let (running, stopped, verb) = match last.update {
+        Some(_) => ("updating", "update_stopped", "updated"),
+        None => ("rebooting", "reboot_stopped", "rebooted"),
+    };
     let (nodes, observed) = (app.consensus.read(|view| view.nodes_brief()).await?, app.observed());
+    let cancel = format!("waifuctl cluster {noun} --cancel");
     let mut found = Vec::new();
-    match (stopped, open.first()) {
-        (Some(why), _) => found.push((
-            "reboot_stopped",
-            format!("the reboot of the hosts has stopped: {why}"),
-            format!(
-                "remove the cause, then: waifuctl cluster reboot {}; or dismiss this: waifuctl cluster reboot --cancel",
-                names.join(" ")
-            ),
+    match (&last.stopped, last.open().next(), last.update.and_then(|update| update.begins_at)) {
+        (Some(why), ..) => found.push((
+            stopped,
+            format!("the {noun} of the hosts has stopped: {why}"),
+            format!("{}; or dismiss this: {cancel}", last.remedy()),
         )),
-        (None, Some(RebootHost { node, phase, .. })) => {
-            let mut message = format!("hosts are rebooted in turn: {node} is {phase}");
+        (None, Some(_), Some(at)) => {
+            found.push((
+                running,
+                format!("at {at}, these hosts are updated: {}", names.join(", ")),
+                format!("wait, or: {cancel}"),
+            ));
+        }
+        (None, Some(RebootHost { node, phase, .. }), None) => {
+            let mut message = format!("hosts are {verb} in turn: {node} is {phase}");
+            let waits = last.update.is_some() && *phase == TurnPhase::Waiting.to_string();
+            message.extend(waits.then_some(" until the replicas and Ceph are healthy"));
             message.extend((names.len() > 1).then(|| format!("; next: {}", names[1..].join(", "))));
             let silent = nodes.iter().filter(|other| other.name != *node && observed.alive(other.id).is_none());
             message.extend(silent.map(|other| format!("; it may wait for {}, which is silent", other.name)));
-            found.push(("rebooting", message, "wait, or end it: waifuctl cluster reboot --cancel".to_owned()));
+            found.push((running, message, format!("wait, or end it: {cancel}")));
         }
-        (None, None) => {}
+        (None, None, _) => {}
     }
     let name = &app.name;
     found.extend(app.power.shutdown().borrow().as_ref().and_then(|shutdown| match &shutdown.failure {

@@ -17,16 +17,23 @@ use waifud_api::{
     agent::{Base64, ExecOutput, ExecRequest, GuestAgent},
     snapshot::Snapshot,
 };
+use waifud_common::clock::Clock;
 use waifud_consensus::Handle;
-use waifud_control::ports::{AgentError, GuestAgents, NewFile, OwnSnapshot, Requested, Snapshots, StorageError};
+use waifud_control::{
+    Control,
+    ports::{AgentError, GuestAgents, NewFile, OwnSnapshot, Requested, Snapshots, StorageError},
+};
 use waifud_model::{
     app::UpdatePhase,
-    command::Actor,
+    command::{Actor, Command},
+    digest::Blake3,
     ids::{Generation, SnapshotId, VmId},
     name::SnapshotName,
     observed::{VmObservation, VmState},
     scope::Scope,
     storage::DiskSet,
+    template::{Source, TemplateVersion},
+    time::Timestamp,
     token::Role,
     vm::Vm,
 };
@@ -56,6 +63,7 @@ struct Inside {
     restored: Option<SnapshotId>,
     is_bad: bool,
     outside: Vec<&'static str>,
+    open: Vec<&'static str>,
     /// The step at which the daemon dies.
     dies_at: Option<&'static str>,
 }
@@ -122,7 +130,7 @@ impl Inside {
                 let state = if disk.is_marked { "updating" } else { "healthy" };
                 return Ok(json!({ "health": { "state": state }, "outside": self.outside }));
             }
-            "pull" => return Ok(json!({ "newer": ["shop"] })),
+            "pull" => return Ok(json!({ "newer": ["shop"], "open": self.open })),
             "halt" | "resume" => disk.is_marked = verb == "halt",
             "switch" | "try" if !disk.is_marked => return Err("no update has begun"),
             "switch" => disk.has_new_images = true,
@@ -270,12 +278,16 @@ async fn bad_update_goes_back_and_leaks_no_output() {
 }
 
 #[tokio::test]
-async fn app_with_a_volume_outside_never_rolls_back() {
-    let (cluster, guest) = start(Inside { is_bad: true, outside: vec!["media"], ..Inside::default() }).await;
-    let answer = ask(daemon(&cluster, &guest), UPDATE).await;
-    assert!(answer.starts_with("shop will not roll back by itself, because its volume media is outside"), "{answer}");
-    assert_eq!(guest.disk(), Disk::UPDATED);
-    assert_eq!(guest.record().await.failed_update().unwrap().phase, UpdatePhase::Failed);
+async fn app_with_a_volume_outside_or_an_open_network_never_rolls_back() {
+    let cases = [(vec!["media"], vec![], "volume media is outside"), (vec![], vec!["lan"], "network lan stays open")];
+    for (outside, open, why) in cases {
+        let (cluster, guest) = start(Inside { is_bad: true, outside, open, ..Inside::default() }).await;
+        let answer = ask(daemon(&cluster, &guest), UPDATE).await;
+        let (first, _) = answer.split_once("stopping the stack").unwrap();
+        assert!(first.contains(&format!("shop will not roll back by itself, because its {why}")), "{answer}");
+        assert_eq!(guest.disk(), Disk::UPDATED);
+        assert_eq!(guest.record().await.failed_update().unwrap().phase, UpdatePhase::Failed);
+    }
 }
 
 #[tokio::test]
@@ -305,5 +317,42 @@ async fn interrupted_update_ends_in_the_old_or_new_stack() {
             // A guest that has opened its ports again may have acknowledged writes.
             assert_eq!(guest.record().await.history.restore.is_some(), goes_on && is_bad, "at {step}");
         }
+    }
+}
+
+#[derive(Debug)]
+struct NextWeek;
+
+impl Clock for NextWeek {
+    fn now(&self) -> Timestamp {
+        Timestamp(NOW.0 + 7 * 86_400_000)
+    }
+}
+
+#[tokio::test]
+async fn built_template_is_built_again_after_a_week() {
+    let (cluster, guest) = start(Inside::default()).await;
+    let node = &cluster.nodes[0];
+    let uploaded = node.consensus.read(|view| view.newest_version(&"apps".parse().unwrap())).await.unwrap().unwrap();
+    let built = TemplateVersion { version: Blake3::of(b"built"), source: Source::Built, ..uploaded };
+    let root = Actor::Local { node: node.app.node, uid: 0 };
+    node.propose_as(root, "built", Command::AddTemplateVersion(Box::new(built))).await;
+    let later = waifud_control::Parts { clock: Arc::new(NextWeek), ..waifud_control::Parts::clone(&node.app.control) };
+    let app = App::new(Parts { control: Control::new(later), ..Parts::clone(&daemon(&cluster, &guest)) });
+    let begun = async {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(31)).await;
+        tokio::time::resume();
+        let is_listed = async {
+            while !node.get("/api/v1/tasks?all=true").await.text().contains("in a throw-away VM") {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(DEADLINE, is_listed).await
+    };
+    tokio::select! {
+        biased;
+        () = waifud_web::maintain_apps(app) => unreachable!("it never ends"),
+        begun = begun => begun.unwrap(),
     }
 }

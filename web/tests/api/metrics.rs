@@ -6,6 +6,7 @@ use crate::{
 };
 use axum::body::Body;
 use http::{HeaderValue, Method, Request};
+use std::sync::Arc;
 use waifud_model::{
     app::{Update, UpdatePhase},
     backup::{Access, BackupCommand},
@@ -98,6 +99,9 @@ async fn alerts_and_dashboard_use_existing_metrics() {
     // No node heals here, so that VM stays short of this rule.
     let rule = json(Method::PUT, "/api/v1/objects/safety_rule/@all", r#"{"all":true,"replica":"1m"}"#);
     assert!(node.call(rule).await.status.is_success());
+    let drive =
+        serde_json::from_str(r#"{"node":"n1","name":"sda","model":"m","serial":"a\"b","health":"failing"}"#).unwrap();
+    node.observe(|all| Arc::make_mut(all.nodes.get_mut(&node_id(1)).unwrap()).drives.push(drive));
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();
     let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));
@@ -107,6 +111,7 @@ async fn alerts_and_dashboard_use_existing_metrics() {
         count += 1;
         assert!(metrics.lines().any(|line| line.split('{').next() == Some(name)), "there is no {name}: {metrics}");
     }
+    assert!(metrics.contains(r#"drive="sda",id="a_b",health="failing"} 1"#), "{metrics}");
     assert!(count > 20, "{count}");
 }
 

@@ -37,6 +37,7 @@ fn examples(issuer: &str) -> Vec<Example> {
         "cluster" => (json!({ "overcommit_disk": 2 }), json!({ "count_memory": "running" })),
         "node" => (json!({ "name": "n1", "labels": { "zone": "a" } }), json!({ "cordoned": true })),
         "device" => (json!({ "name": "stick", "node": "n2", "usb": "1-2" }), json!({ "usb": "1-3" })),
+        "pool" => (json!({ "name": "nas", "nfs": "nas:/vms", "nodes": ["n2"] }), json!({ "reserve": "50G" })),
         "catalog" => (
             json!({ "name": "own", "arch": "x86_64", "url": "https://example.org/a.qcow2" }),
             json!({ "title": "Ours" }),
@@ -218,6 +219,7 @@ async fn roles_and_scopes_limit_every_kind() {
         read   read   read   read   cluster
         read   read   read   read   node
         -      read   -      read   device
+        -      read   -      read   pool
         read   read   read   change catalog
         -      -      -      read   cloud_init
         read   read   read   read   peer

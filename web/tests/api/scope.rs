@@ -39,7 +39,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 192] = [
+const OPERATIONS: [(&str, &str, Rule); 195] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -183,6 +183,7 @@ const OPERATIONS: [(&str, &str, Rule); 192] = [
     ("post", "/api/v1/nodes/{name}/uncordon", Rule::Forbidden),
     ("post", "/api/v1/nodes/{name}/evacuate", Rule::Forbidden),
     ("post", "/api/v1/nodes/{name}/restore", Rule::Forbidden),
+    ("get", "/api/v1/drives", Rule::Forbidden),
     ("get", "/api/v1/nodes/{name}/power", Rule::Forbidden),
     ("patch", "/api/v1/nodes/{name}/settings", Rule::Forbidden),
     ("patch", "/api/v1/cluster/settings", Rule::Forbidden),
@@ -190,6 +191,7 @@ const OPERATIONS: [(&str, &str, Rule); 192] = [
     ("get", "/api/v1/cluster/reboot", Rule::Forbidden),
     ("post", "/api/v1/cluster/reboot", Rule::Forbidden),
     ("delete", "/api/v1/cluster/reboot", Rule::Forbidden),
+    ("post", "/api/v1/cluster/update", Rule::Forbidden),
     ("post", "/api/v1/cluster/shutdown", Rule::Forbidden),
     ("delete", "/api/v1/cluster/shutdown", Rule::Forbidden),
     ("post", "/api/v1/cluster/find", Rule::Forbidden),
@@ -210,6 +212,7 @@ const OPERATIONS: [(&str, &str, Rule); 192] = [
     ("post", "/api/v1/vms/{name}/release", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/disks/{disk}/detach", Rule::Forbidden),
     ("get", "/api/v1/domains", Rule::Forbidden),
+    ("post", "/api/v1/nodes/{name}/pools/{pool}/trial", Rule::Forbidden),
     ("get", "/api/v1/nodes/{name}/devices", Rule::Forbidden),
     ("post", "/api/v1/nodes/{name}/devices/{device}", Rule::Forbidden),
     ("delete", "/api/v1/nodes/{name}/devices/{device}", Rule::Forbidden),

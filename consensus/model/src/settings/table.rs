@@ -51,7 +51,7 @@ macro_rules! vm_settings {
                     optional: BASE,
                 }
                 /// `automatic` lets another node start it when its node is lost. It needs a replica, or all disks on
-                /// Ceph. With a replica, the last writes are lost, and its guest is cut off the network 20 seconds after
+                /// Ceph or NFS. With a replica, the last writes are lost, and its guest is cut off the network 20 seconds after
                 /// its node loses the others. It is `manual` unless a safety rule covers the VM. A request with `manual` wins
                 /// over the rules, and one with `default` returns to them.
                 failover {

@@ -68,6 +68,11 @@ impl Schedules {
         times.until(times.usual_interval(), &clocks(&self.zone, zones), now).next()
     }
 
+    /// The next of these times.
+    pub fn next(&self, times: Times, now: Timestamp, zones: &Zones) -> Timestamp {
+        times.after(times.usual_interval(), &clocks(&self.zone, zones), now)
+    }
+
     fn covering(&self, vm: Option<&Vm>) -> impl Iterator<Item = &BackupSchedule> {
         self.backups.iter().filter(move |schedule| match (&schedule.vms, vm) {
             (Some(ScheduleTarget::Labels(_)), Some(vm)) if vm.is_job() => false,

@@ -1,4 +1,4 @@
-//! The command by which a node takes over a VM whose disks are on Ceph.
+//! The command by which a node takes over a VM whose disks are in shared pools.
 
 use super::{
     super::{

@@ -20,6 +20,7 @@ mod leases;
 mod migrations;
 mod net_peers;
 mod nodes;
+mod pools;
 mod power;
 mod reboots;
 mod replicas;

@@ -1,4 +1,4 @@
-//! Commands that reboot hosts in turn.
+//! Commands that update and reboot hosts in turn.
 
 use super::{
     super::{
@@ -19,13 +19,18 @@ use waifud_model::{
 
 pub(super) fn apply(work: &mut Work<'_>, command: &RebootCommand) -> Result<(), Stop> {
     match command {
-        RebootCommand::Advance(_, node, _) => work.caller.owner(*node)?,
+        RebootCommand::Advance(_, node, _) | RebootCommand::Updated(_, node, _) => work.caller.owner(*node)?,
         RebootCommand::Stop(..) => work.caller.node().map(drop)?,
         _ => work.caller.at_least(Role::Admin)?,
     }
     let changes = match command {
         RebootCommand::Begin(new) => begin(work, new)?,
         RebootCommand::Advance(id, node, phase) => return advance(work, find(work, *id)?, *node, *phase),
+        RebootCommand::Updated(id, node, boot) => {
+            let mut reboot = find(work, *id)?;
+            reboot.turns.iter_mut().filter(|turn| turn.node == *node).for_each(|turn| turn.boot.clone_from(boot));
+            return advance(work, reboot, *node, TurnPhase::Emptying);
+        }
         RebootCommand::Stop(id, why) => {
             let mut reboot = find(work, *id)?;
             if !reboot.is_running() {
@@ -35,7 +40,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &RebootCommand) -> Result<(), 
             reboot.stopped = Some(why.to_owned());
             restore(work, &mut reboot)?;
             named::put(work.db, &reboot)?;
-            Changes::none().set("reboot", "stopped").text("error", why)
+            Changes::none().set(reboot.noun(), "stopped").text("error", why)
         }
         RebootCommand::Cancel(id) => cancel(work, find(work, *id)?)?,
         RebootCommand::ShutDown => {
@@ -65,8 +70,9 @@ fn begin(work: &Work<'_>, new: &Reboot) -> Result<Changes, Stop> {
         }
         names.push(name);
     }
-    named::put(work.db, &Reboot { since: work.now, has_cordoned: false, stopped: None, ..new.clone() })?;
-    Ok(Changes::none().set("reboot", "requested").set("nodes", names.join(", ")))
+    let since = if new.update.is_some() { new.since.max(work.now) } else { work.now };
+    named::put(work.db, &Reboot { since, has_cordoned: false, stopped: None, ..new.clone() })?;
+    Ok(Changes::none().set(new.noun(), "requested").set("nodes", names.join(", ")))
 }
 
 fn advance(work: &mut Work<'_>, mut reboot: Reboot, id: NodeId, phase: TurnPhase) -> Result<(), Stop> {
@@ -83,14 +89,15 @@ fn advance(work: &mut Work<'_>, mut reboot: Reboot, id: NodeId, phase: TurnPhase
         restore(work, &mut reboot)?;
     }
     reboot.turns.iter_mut().filter(|turn| turn.node == id).for_each(|turn| turn.phase = phase);
+    let changes = Changes::none().set(reboot.noun(), phase);
     named::put(work.db, &Reboot { since: work.now, ..reboot })?;
-    work.events.add(Subject::Node(id, node.name), EventKind::Changed, Changes::none().set("reboot", phase))
+    work.events.add(Subject::Node(id, node.name), EventKind::Changed, changes)
 }
 
 fn cancel(work: &mut Work<'_>, mut reboot: Reboot) -> Result<Changes, Stop> {
     restore(work, &mut reboot)?;
     named::delete(work.db, &reboot)?;
-    Ok(Changes::none().set("reboot", "cancelled"))
+    Ok(Changes::none().set(reboot.noun(), "cancelled"))
 }
 
 /// Ends the evacuation that the present turn has begun.

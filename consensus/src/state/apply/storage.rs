@@ -7,7 +7,7 @@ use super::{
         rules::{storage as rules, vms},
         stop::Stop,
     },
-    Work, ahead, changes, imports,
+    Work, ahead, changes, imports, pools,
     vms::subject,
 };
 use waifud_model::{
@@ -28,6 +28,8 @@ use waifud_model::{
 pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Reply, Stop> {
     match command {
         StorageCommand::SetPools { node, pools } => set_pools(work, *node, pools),
+        StorageCommand::DefinePool(pool) => pools::replace(work, &pool.name, Some(pool)),
+        StorageCommand::DeletePool(name) => pools::replace(work, name, None),
         StorageCommand::Restore { vm, snapshot, name, disks, expect } => {
             rules::operator_or_updater(work.view, &work.caller, *vm)?;
             let edit = rules::may_restore(work.view, *vm, *snapshot, disks, *expect)?;

@@ -18,8 +18,9 @@ use waifud_model::{
 };
 
 /// Parts of the names of commands whose events a scope sees only for its own VMs.
-const OF_ANY_VM: [&str; 12] = [
+const OF_ANY_VM: [&str; 13] = [
     "backup",
+    "define_pool",
     "device",
     "disk",
     "forward",

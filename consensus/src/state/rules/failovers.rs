@@ -1,8 +1,8 @@
-//! Rules for the failover of VMs whose disks are on Ceph.
+//! Rules for the failover of VMs whose disks are in shared pools.
 
 use super::{super::view::View, RuleError, bad, nodes, specification, vms};
 use waifud_model::{
-    failover::{NODES_MIN, TRIES, is_shared},
+    failover::{NODES_MIN, TRIES, is_shared, unproven},
     ids::{Generation, NodeId, VmId},
     reject::Reject,
     time::Timestamp,
@@ -47,6 +47,7 @@ pub(in crate::state) fn may_fail_over(
         Some(now) if vm.has_used_its_tries(now) => {
             bad("failover", format!("{name} has failed over {TRIES} times within an hour"))?;
         }
+        Some(_) if let Some(pool) = vm.spec.unproven_pool(&target.pools) => bad("failover", unproven(pool))?,
         _ => {}
     }
     // The target of its move holds everything for it already.
@@ -58,12 +59,12 @@ pub(in crate::state) fn may_fail_over(
 pub(super) fn none_among(view: View<'_>, vms: &[Vm]) -> Result<(), RuleError> {
     for vm in vms.iter().filter(|vm| vm.phase == Phase::Live) {
         let (name, node) = (&vm.name, nodes::find(view, vm.node)?);
-        if vm.spec.is_on_ceph(&node.pools) {
+        if vm.spec.is_all_shared(&node.pools) {
             let remedy = format!(
                 "waifuctl failover --from-node {}. If that is refused, restore a backup with --as, or give it up: waifuctl delete {name}",
                 node.name
             );
-            bad("force", format!("{name} is on Ceph, and need not be lost. First run: {remedy}"))?;
+            bad("force", format!("{name} is on Ceph or NFS, and need not be lost. First run: {remedy}"))?;
         }
     }
     Ok(())

@@ -23,6 +23,7 @@ pub(super) mod migrations;
 pub(super) mod net_peers;
 pub(super) mod nodes;
 pub(super) mod permissions;
+pub(super) mod pools;
 pub(super) mod power;
 pub(super) mod replicas;
 pub(super) mod reports;

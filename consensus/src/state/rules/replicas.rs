@@ -79,11 +79,11 @@ pub(super) fn fits(
 ) -> Result<(), RuleError> {
     for (pool, _) in spec.disks().filter(|(pool, _)| !pool.is_default()) {
         let [here, there] = [owner, node].map(|node| node.pools.get(pool).map(|pool| pool.kind));
-        if here == Some(PoolKind::Rbd) {
+        if here.is_some_and(PoolKind::is_shareable) {
             bad(
                 "pool",
                 format!(
-                    "{pool} is on Ceph, and a VM with a replica can have no disk there. If it has a replica, end that first, as a step of its own"
+                    "{pool} is on Ceph or NFS, and a VM with a replica can have no disk there. If it has a replica, end that first, as a step of its own"
                 ),
             )?;
         }

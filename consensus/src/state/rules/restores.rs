@@ -55,7 +55,7 @@ pub(super) fn inherit_protection(
         }
     }
     // As a VM that loses its replica, it keeps the setting until it has another one.
-    let by_replica = !old.spec.is_on_ceph(&nodes::find(view, old.node)?.pools);
+    let by_replica = !old.spec.is_all_shared(&nodes::find(view, old.node)?.pools);
     let wanted = VmSpec { failover: old.spec.failover, ..new.spec.clone() };
     if wanted.failover_misfit(&owner.pools, by_replica).is_none() {
         new.spec = wanted;

@@ -91,7 +91,7 @@ pub(in crate::state) fn followed(
         (vm.spec.failover, vm.spec.origins.failover) = (FailoverPolicy::Manual, Origin::Own);
     } else if own.is_automatic.is_none() && vm.spec.failover.is_manual() && unmet.is_none() {
         unmet = why_not_automatic(view, before, wanted)?;
-        if unmet.is_none() && (wanted.is_on_ceph || before.moves.replica.is_some()) {
+        if unmet.is_none() && (wanted.is_all_shared || before.moves.replica.is_some()) {
             (vm.spec.failover, vm.spec.origins.failover) = (FailoverPolicy::Automatic, Origin::Rule);
         }
     }
@@ -141,16 +141,16 @@ fn follow_with_replica(vm: &mut Vm, wanted: Wanted, now: Timestamp) {
 
 /// Why a VM cannot have automatic failover, apart from a replica that is on its way.
 fn why_not_automatic(view: View<'_>, vm: &Vm, wanted: Wanted) -> Result<Option<String>, RuleError> {
-    if !wanted.is_on_ceph && wanted.replica.is_none() {
-        return Ok(Some("automatic failover needs a replica or Ceph, and no rule gives it a replica".to_owned()));
+    if !wanted.is_all_shared && wanted.replica.is_none() {
+        return Ok(Some("automatic failover needs a replica, Ceph or NFS, and no rule gives it a replica".to_owned()));
     }
     if view.nodes()?.len() < NODES_MIN {
         return Ok(Some("automatic failover needs three nodes that vote; a witness can be the third".to_owned()));
     }
-    if !wanted.is_on_ceph && vm.moves.replica.is_none() {
+    if !wanted.is_all_shared && vm.moves.replica.is_none() {
         return Ok(None);
     }
-    if !wanted.is_on_ceph && (vm.spec.hardware.any_mac || !vm.spec.hardware.devices.is_empty()) {
+    if !wanted.is_all_shared && (vm.spec.hardware.any_mac || !vm.spec.hardware.devices.is_empty()) {
         let what = if vm.spec.hardware.any_mac { "cards with any_mac" } else { "devices" };
         return Ok(Some(format!("automatic failover to a replica could not cut its {what} off the network")));
     }

@@ -10,7 +10,7 @@ use super::{
 use std::collections::BTreeMap;
 use waifud_model::{
     command::{CreateVm, PreservedState},
-    failover::{is_on_ceph, is_shared},
+    failover::{is_shareable, is_shared},
     ids::{NodeId, VmId},
     name::{PoolName, VmName},
     node::Node,
@@ -122,7 +122,7 @@ impl View<'_> {
     pub fn allocated_by_pool(&self, id: NodeId) -> Result<BTreeMap<PoolName, ByteSize>, ReadError> {
         let sql = format!("SELECT {} FROM vms WHERE node = ?1", vm::BRIEF_COLUMNS);
         let own = self.node(id)?.map(|node| node.pools).unwrap_or_default();
-        let mut others = if own.keys().any(|pool| is_on_ceph(&own, pool)) { self.nodes()? } else { Vec::new() };
+        let mut others = if own.keys().any(|pool| is_shareable(&own, pool)) { self.nodes()? } else { Vec::new() };
         others.retain(|other| other.id != id);
         let mut allocated = BTreeMap::<_, ByteSize>::new();
         for (of, pools) in others.iter().map(|other| (other.id, &other.pools)).chain([(id, &own)]) {
@@ -147,14 +147,14 @@ impl View<'_> {
         if !spec.failover.is_manual() {
             // A VM keeps the setting when it loses its replica, and so does its copy.
             let by_replica = id.map(|id| self.vm(id)).transpose()?.flatten().is_none_or(|vm| {
-                vm.moves.replica.is_some() || (!vm.spec.failover.is_manual() && !vm.spec.is_on_ceph(&node.pools))
+                vm.moves.replica.is_some() || (!vm.spec.failover.is_manual() && !vm.spec.is_all_shared(&node.pools))
             });
             if let Some(why) = spec.failover_misfit(&node.pools, by_replica) {
                 return Ok(Some(why));
             }
         }
-        let uses_ceph = spec.disks().any(|(pool, _)| is_on_ceph(&node.pools, pool));
-        let present = id.filter(|_| uses_ceph).map(|id| self.vm(id)).transpose()?.flatten();
+        let uses_shared = spec.disks().any(|(pool, _)| is_shareable(&node.pools, pool));
+        let present = id.filter(|_| uses_shared).map(|id| self.vm(id)).transpose()?.flatten();
         let owner = present.as_ref().map(|vm| self.node(vm.node)).transpose()?.flatten();
         let holds = |pool: &PoolName| {
             let shared = present.as_ref().filter(|_| owner.iter().any(|of| is_shared([&of.pools, &node.pools], pool)));

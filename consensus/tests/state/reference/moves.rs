@@ -187,7 +187,7 @@ impl Reference {
             (Some(_), _) if is_new && vm.spec.protected => return Err(Reject::Protected(vm.id)),
             (_, Some(new)) if is_new => {
                 let node = self.other_node(&vm, new.node)?;
-                if is_on_ceph(&vm) {
+                if is_all_shared(&vm) {
                     return Err(bad("pool"));
                 }
                 self.room(&node, &vm.spec, Desired::Stopped, None)?;
@@ -207,7 +207,7 @@ impl Reference {
 
     fn fail_over_on_ceph(&mut self, &CephFailover { vm, to, epoch, by, expect }: &CephFailover) -> Result<Vm, Reject> {
         let vm = self.live(vm, Some(expect))?;
-        if self.node(to).is_ok() && !is_on_ceph(&vm) {
+        if self.node(to).is_ok() && !is_all_shared(&vm) {
             return Err(bad("to"));
         }
         let target = self.other_node(&vm, to)?;
@@ -277,7 +277,7 @@ impl Reference {
 }
 
 /// These logs have no other named pool.
-pub(super) fn is_on_ceph(vm: &Vm) -> bool {
+pub(super) fn is_all_shared(vm: &Vm) -> bool {
     vm.spec.hardware.pool.as_str() == "ceph"
 }
 

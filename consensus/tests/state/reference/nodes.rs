@@ -1,6 +1,6 @@
 //! The reference model's rules for members.
 
-use super::{Reference, bad, moves::is_on_ceph};
+use super::{Reference, bad, moves::is_all_shared};
 use std::collections::BTreeSet;
 use waifud_model::{
     command::{NewNode, Reply},
@@ -87,7 +87,7 @@ impl Reference {
         if !vms.is_empty() && !force {
             return Err(Reject::NodeHasVms { node: id, count: vms.len() as u32 });
         }
-        if vms.iter().any(|vm| vm.phase == Phase::Live && (vm.moves.replica.is_some() || is_on_ceph(vm))) {
+        if vms.iter().any(|vm| vm.phase == Phase::Live && (vm.moves.replica.is_some() || is_all_shared(vm))) {
             return Err(bad("force"));
         }
         self.forget_home(id);

@@ -56,6 +56,8 @@ impl Reference {
             | StorageCommand::ForgetAhead(_)
             | StorageCommand::ReportErased(_)
             | StorageCommand::NoteUpdate(..)
+            | StorageCommand::DefinePool(_)
+            | StorageCommand::DeletePool(_)
             | StorageCommand::Adopt(_) => unreachable!("no scenario has these"),
             StorageCommand::Record { vm, event } => match (self.vm(*vm)?, event) {
                 (vm, StorageEvent::SnapshotDeleted(_)) if vm.spec.protected => Err(Reject::Protected(vm.id)),

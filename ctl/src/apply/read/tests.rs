@@ -110,10 +110,10 @@ fn all_errors_are_reported_with_line_numbers() {
             a.yaml:7: disks.data: "lots" is not a size; write a number with K, M, G or T, for example 512M or 10G
             a.yaml:10: labels.env: 1 without quotes is a number; write "1"
             b.yaml:1: name is missing
-            b.yaml:4: kind: "machine" is unknown; use one of vm, template, forward, rule, cluster, node, device, catalog, cloud_init, peer, storage_access, backup_target, alerts, heartbeat, safety_rule, backup_schedule, snapshot_schedule, sso
-            b.yaml:6: kind is missing; use one of vm, template, forward, rule, cluster, node, device, catalog, cloud_init, peer, storage_access, backup_target, alerts, heartbeat, safety_rule, backup_schedule, snapshot_schedule, sso
+            b.yaml:4: kind: "machine" is unknown; use one of vm, template, forward, rule, cluster, node, device, pool, catalog, cloud_init, peer, storage_access, backup_target, alerts, heartbeat, safety_rule, backup_schedule, snapshot_schedule, sso
+            b.yaml:6: kind is missing; use one of vm, template, forward, rule, cluster, node, device, pool, catalog, cloud_init, peer, storage_access, backup_target, alerts, heartbeat, safety_rule, backup_schedule, snapshot_schedule, sso
             b.yaml:12: user_data_file: cannot be used together with user_data
-            b.yaml:14: expected a document with fields and kind: one of vm, template, forward, rule, cluster, node, device, catalog, cloud_init, peer, storage_access, backup_target, alerts, heartbeat, safety_rule, backup_schedule, snapshot_schedule, sso
+            b.yaml:14: expected a document with fields and kind: one of vm, template, forward, rule, cluster, node, device, pool, catalog, cloud_init, peer, storage_access, backup_target, alerts, heartbeat, safety_rule, backup_schedule, snapshot_schedule, sso
             c.toml:4: running: invalid type: string "maybe", expected true or false
             c.toml:8: url: sha256 or sha512 is missing; it is needed to verify the image
             d.toml:1: string values must be quoted, expected literal string

@@ -99,7 +99,7 @@ async fn can_fail_over(context: &Context, name: &VmName, backup: &Backup) -> Opt
     let vm = context.client.vm(name).await.ok()?.value;
     let owner = context.client.node(&vm.node).await.ok()?.value;
     let is_newer = vm.status.replica.as_ref().is_some_and(|replica| replica.at.is_none_or(|at| at > backup.created_at));
-    Some(vm.status.silent.is_some() && (is_newer || vm.hardware.is_on_ceph(&owner)))
+    Some(vm.status.silent.is_some() && (is_newer || vm.hardware.is_all_shared(&owner)))
 }
 
 /// `shown` are the notes that the user has seen.
@@ -181,7 +181,7 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
                 ));
             }
         } else if status.replica.is_some_and(|replica| replica.at.is_some())
-            || nodes.iter().any(|owner| owner.name == node && hardware.is_on_ceph(owner))
+            || nodes.iter().any(|owner| owner.name == node && hardware.is_all_shared(owner))
         {
             can_fail_over = true;
             context.hint(&format!("{name} is left out, because a failover loses less:  waifuctl failover {name}; if that is refused, name it here"));

@@ -10,13 +10,15 @@ use crate::{
 };
 use std::path::{Path, PathBuf};
 use waifud_api::backup::{BackupTarget, BackupTargetSet, RecoverySheet, SheetError};
+use waifud_common::nfs::{self, Share};
 use waifud_model::{name::TargetName, size::ByteSize};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Add a target and print its recovery sheet, or change how a target is reached
     #[command(before_help = "Examples:
-  waifuctl backup target add nas /mnt/nas/waifud
+  waifuctl backup target add nas --nfs 192.168.1.5:/backups
+  waifuctl backup target add usb /mnt/usb/waifud
   waifuctl backup target add cloud s3:https://s3.example.com/bucket/waifud --user KEY-ID --secret-file key.txt
   waifuctl backup target add offsite rest:https://backup.example.com:8000/waifud --user waifud --rate 20M
   waifuctl backup target add nas --sheet recovery-sheet.txt")]
@@ -54,8 +56,11 @@ pub(crate) struct Add {
     /// A name for it
     name: TargetName,
     /// A directory that every node has, s3:URL/BUCKET[/PREFIX], or rest:URL
-    #[arg(required_unless_present = "sheet")]
+    #[arg(required_unless_present_any = ["sheet", "nfs"])]
     location: Option<String>,
+    /// In place of that, a share of a server with NFS 4.1 or later, which each node mounts
+    #[arg(long, value_name = "SERVER:/PATH", conflicts_with = "location")]
+    nfs: Option<Share>,
     /// Take everything that is not given here from a recovery sheet
     #[arg(long, value_name = "FILE")]
     sheet: Option<PathBuf>,
@@ -116,7 +121,7 @@ fn read(file: &Path) -> Result<String, Failure> {
 }
 
 async fn add(context: &Context, args: Add) -> Result<(), Failure> {
-    let Add { name, location, sheet: file, password_file, user, secret_file, region, server_ca, rate, read_only } =
+    let Add { name, location, nfs, sheet: file, password_file, user, secret_file, region, server_ca, rate, read_only } =
         args;
     let parse = |file: &Path| {
         read(file)?.parse().map_err(|error: SheetError| Failure::Usage(format!("{}: {error}", file.display())))
@@ -134,7 +139,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
         }
     };
     let access = RecoverySheet {
-        location: location.unwrap_or(known.location),
+        location: location.or(nfs.map(|share| format!("{}{share}", nfs::LOCATION))).unwrap_or(known.location),
         password: password_file.as_deref().map(secret::password).transpose()?.unwrap_or(known.password),
         user: user.or(known.user),
         secret,

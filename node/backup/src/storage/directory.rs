@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use waifud_common::files;
+use waifud_common::{files, nfs::Share};
 
 use super::{Backend, Kind, UNFINISHED, Watchdog};
 use crate::{BackupError, Result};
@@ -25,11 +25,13 @@ const AUTOMATIC: [&str; 7] = ["lost+found", ".snapshot", ".snapshots", ".zfs", "
 #[derive(Clone)]
 pub(super) struct Directory {
     root: PathBuf,
+    /// It is mounted before each access, unless it is.
+    share: Option<Share>,
 }
 
 impl Directory {
-    pub(super) fn new(root: PathBuf) -> Self {
-        Self { root }
+    pub(super) const fn new(root: PathBuf, share: Option<Share>) -> Self {
+        Self { root, share }
     }
 
     /// Runs `work` on another thread, because calls to a dead NFS server never return.
@@ -39,13 +41,18 @@ impl Directory {
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let directory = self.clone();
-        let result = tokio::task::spawn_blocking(move || work(&directory)).await;
-        result.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| {
+        let mounted = move || directory.share.as_ref().map_or(Ok(()), Share::mount).map(|()| work(&directory));
+        let result =
+            tokio::task::spawn_blocking(mounted).await.unwrap_or_else(|error| Ok(Err(io::Error::other(error))));
+        result.map_err(|error| BackupError::Location(error.0))?.map_err(|error| {
             let root = self.root.display().to_string();
             let cause = format!("could not {action} {root}: {error}");
             match error.kind() {
                 ErrorKind::NotFound => BackupError::Missing(root),
                 ErrorKind::StorageFull | ErrorKind::QuotaExceeded => BackupError::Full(root),
+                ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem if self.share.is_some() => {
+                    BackupError::Forbidden(format!("{cause}; export the share to this host with rw and no_root_squash"))
+                }
                 ErrorKind::PermissionDenied => BackupError::Denied(cause),
                 ErrorKind::ReadOnlyFilesystem => BackupError::Forbidden(format!("{cause}; make it writable, or choose another directory: waifud's service may not write below /home, \
                      /root, /etc or /usr")),

@@ -199,6 +199,16 @@ impl FakeHypervisor {
         image.can_write().then_some(image.address)
     }
 
+    /// See [`Chain::drop_locks`].
+    pub fn drop_locks(&self) -> io::Result<()> {
+        self.world
+            .lock()
+            .guests
+            .values_mut()
+            .flat_map(|guest| guest.open.chains.values_mut())
+            .try_for_each(Chain::drop_locks)
+    }
+
     /// Runs all merges and copies until they end or wait for a pivot.
     pub fn let_jobs_run(&self) {
         for guest in self.world.lock().guests.values_mut() {

@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use waifud_common::clock::Clock;
-use waifud_model::ids::VmId;
+use waifud_model::{ids::VmId, time::Timestamp};
 use waifud_storage::volumes::fake::FakeVolumes;
 
 /// The operations that can be made to fail and are recorded.
@@ -180,6 +180,10 @@ impl FakeHypervisor {
     /// The specification that a domain was last defined from.
     pub fn spec(&self, vm: VmId) -> Option<DomainSpec> {
         self.world.lock().guests.get(&vm)?.spec.clone()
+    }
+
+    pub fn booted_at(&self, vm: VmId) -> Option<Timestamp> {
+        self.world.lock().guests.get(&vm)?.since
     }
 
     /// The state of a domain, including foreign ones.

@@ -16,6 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use virt::{error::Error, sys};
+use waifud_common::nfs::is_on_share;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::{CephAccess, GuestStep, Merge, is_on_ceph};
 
@@ -113,7 +114,7 @@ impl Guest {
                     profile.prepare_merge(&written).map_err(|error| cannot(self.vm, error))?;
                 }
                 let top = above.map(|_| top.to_string_lossy());
-                self.handle.commit(disk.name(), top.as_deref(), &base.to_string_lossy())
+                self.handle.commit(disk.name(), top.as_deref(), &base.to_string_lossy(), is_on_share(base))
             }
             GuestStep::Mirror { from, to } => {
                 let disk = self.disk_with(from)?.name();

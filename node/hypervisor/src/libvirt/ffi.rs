@@ -223,16 +223,16 @@ impl Handle {
         };
         Ok(disks.filter_map(read).collect())
     }
-}
 
-impl Handle {
-    /// Begins to merge `top` into `base`. Without `top`, it is the file that the guest writes to.
-    pub(super) fn commit(&self, disk: &str, top: Option<&str>, base: &str) -> Result<(), Error> {
+    /// Begins to merge `top` into `base`. Without `top`, it is the file that the guest writes to. With `is_relative`, the file above
+    /// then names `base` without its directory.
+    pub(super) fn commit(&self, disk: &str, top: Option<&str>, base: &str, is_relative: bool) -> Result<(), Error> {
         let disk = CString::new(disk)?;
         let base = CString::new(base)?;
         let top = top.map(CString::new).transpose()?;
+        let naming = if is_relative { sys::VIR_DOMAIN_BLOCK_COMMIT_RELATIVE } else { 0 };
         let (top, flags) =
-            top.as_ref().map_or((ptr::null(), sys::VIR_DOMAIN_BLOCK_COMMIT_ACTIVE), |top| (top.as_ptr(), 0));
+            top.as_ref().map_or((ptr::null(), sys::VIR_DOMAIN_BLOCK_COMMIT_ACTIVE), |top| (top.as_ptr(), naming));
         // SAFETY: the handle and the texts are valid for the call, and `top` may be null.
         checked(unsafe { sys::virDomainBlockCommit(self.0.as_ptr(), disk.as_ptr(), base.as_ptr(), top, 0, flags) })
             .map(drop)

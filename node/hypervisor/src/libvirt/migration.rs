@@ -27,7 +27,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use virt::{domain::MigrateParameters, sys};
-use waifud_common::files;
+use waifud_common::{files, nfs::is_on_share};
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::ceph_path;
 
@@ -79,7 +79,7 @@ fn path_in(device: &Element, name: &str) -> Option<PathBuf> {
     if device.get("source@protocol") == Some("rbd") { path.or(device.get("source@name").map(ceph_path)) } else { path }
 }
 
-/// libvirt's names of the disks that QEMU has to copy. By itself, it would also copy one on Ceph, onto itself.
+/// libvirt's names of the disks that QEMU has to copy. By itself, it would also copy a shared one, onto itself.
 fn copied_disks(vm: VmId, xml: &str, outbound: &Outbound) -> Result<Vec<String>> {
     let domain = Element::parse(xml).map_err(|why| cannot(vm, why))?;
     let is_copied = |disk: &&Element| {
@@ -170,12 +170,16 @@ impl Session {
             persist_xml: Some(xml(sys::VIR_DOMAIN_XML_INACTIVE)?),
             ..MigrateParameters::default()
         };
+        // libvirt guesses from the type of a file system whether the target has it too. The pool's id has shown that.
+        let is_on_nfs = outbound.shared.iter().any(|path| is_on_share(path));
+        let checked = if is_on_nfs { sys::VIR_MIGRATE_UNSAFE } else { 0 };
         // Without PAUSED, a lost last answer leaves the guest running on both hosts.
         let flags = sys::VIR_MIGRATE_LIVE
             | sys::VIR_MIGRATE_PEER2PEER
             | sys::VIR_MIGRATE_PERSIST_DEST
             | sys::VIR_MIGRATE_PAUSED
             | sys::VIR_MIGRATE_AUTO_CONVERGE
+            | checked
             | copy;
         handle.migrate_to_uri3(Some(&target_uri(vm)), parameters, flags).map_err(|error| refused(WHAT, vm, &error))?;
         // The guest has left, so a missing figure is no failure.

@@ -8,6 +8,7 @@ use crate::{
 };
 use askama::Template;
 use std::path::Path;
+use waifud_common::nfs::is_on_share;
 use waifud_model::{
     digest::Blake3,
     hardware::{CardModel, DISKS_MAX, DiskBus, is_bridge_mac},
@@ -104,6 +105,7 @@ pub(super) struct DiskXml<'a> {
     kind: (&'static str, &'static str),
     path: &'a str,
     remote: Option<&'a Remote>,
+    is_on_share: bool,
     format: &'static str,
     cache: &'static str,
     target: String,
@@ -149,6 +151,7 @@ impl<'a> DiskXml<'a> {
         Ok(Self {
             path: if disk.remote.is_some() { "" } else { path(vm, field, &disk.path)? },
             remote: disk.remote.as_deref(),
+            is_on_share: is_on_share(&disk.path),
             kind: match disk.remote {
                 Some(_) => ("network", ""),
                 None if is_device(&disk.path) => ("block", "dev"),

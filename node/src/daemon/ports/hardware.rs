@@ -1,5 +1,6 @@
 //! Gives the web crate the devices, the time zones and the sockets of this machine.
 
+use super::storage::NodeStorage;
 use crate::{config::Config, guests::forwards};
 use async_trait::async_trait;
 use std::path::PathBuf;
@@ -16,21 +17,19 @@ use waifud_model::{
     hardware::TimeZone,
     host::{DeviceSource, Host},
     name::DeviceName,
-    storage::PoolKind,
     vm::Mac,
 };
 
 #[derive(Debug)]
 pub(crate) struct MachineHardware {
-    own_dirs: Vec<PathBuf>,
+    data_dir: PathBuf,
+    storage: NodeStorage,
     bridge: String,
 }
 
 impl MachineHardware {
-    pub(crate) fn new(config: &Config) -> Self {
-        let pools =
-            config.pools.iter().filter(|pool| pool.kind == PoolKind::Dir).map(|pool| PathBuf::from(&pool.place));
-        Self { own_dirs: pools.chain([config.node.data_dir.clone()]).collect(), bridge: config.network.bridge.clone() }
+    pub(crate) fn new(config: &Config, storage: NodeStorage) -> Self {
+        Self { data_dir: config.node.data_dir.clone(), storage, bridge: config.network.bridge.clone() }
     }
 }
 
@@ -46,7 +45,9 @@ impl HostHardware for MachineHardware {
         name: DeviceName,
         choice: DeviceChoice,
     ) -> Result<DeviceSource, (ProblemCode, String)> {
-        let own_dirs = self.own_dirs.clone();
+        let jobs = self.storage.jobs().await.map_err(|error| (ProblemCode::Internal, error.to_string()))?;
+        let pools = jobs.pools.settings().into_iter().filter(|pool| pool.kind.has_files());
+        let own_dirs = Vec::from_iter([self.data_dir.clone()].into_iter().chain(pools.map(|pool| pool.place.into())));
         spawn_blocking(move || devices::choose(&host, &name, &choice, &own_dirs))
             .await
             .map_err(|error| (ProblemCode::Internal, error.to_string()))?

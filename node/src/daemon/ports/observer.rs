@@ -19,7 +19,7 @@ use crate::{
         lan::LAN,
         usage::NODE_USAGE,
     },
-    host::clock,
+    host::{clock, drives::DRIVE, updates::UPDATES},
     listeners::https::PANEL,
 };
 use serde::de::DeserializeOwned;
@@ -249,6 +249,7 @@ fn seen(
     let vms = published.into_iter().flat_map(|p| p.with_prefix("vm/"));
     let uses = published.into_iter().flat_map(|p| p.with_prefix(VmUsage::PREFIX));
     let images = published.into_iter().flat_map(|p| p.with_prefix("image/"));
+    let drives = published.into_iter().flat_map(|p| p.with_prefix(DRIVE));
     let replicas = published.into_iter().flat_map(|p| p.with_prefix(Replica::KEYS));
     let replica =
         |(key, at): (&str, &str)| Some((key[Replica::KEYS.len()..].parse().ok()?, Timestamp(at.parse().ok()?)));
@@ -277,6 +278,8 @@ fn seen(
         addresses: get(ADDRESSES).and_then(|text| serde_json::from_str(text).ok()),
         borders: get(BORDERS).and_then(|text| serde_json::from_str(text).ok()),
         images: images.filter_map(|(key, _)| version_of(key)).collect::<BTreeSet<_>>(),
+        updates: get(UPDATES).and_then(|text| serde_json::from_str(text).ok()),
+        drives: drives.filter_map(|(_, json)| serde_json::from_str(json).ok()).collect(),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
         stop_guests::{StopGuestsError, StoppedGuests, stop_guests},
         usage,
     },
-    host::{layout::Layout, systemd},
+    host::{drives::Drives, layout::Layout, systemd},
 };
 use futures::future::{BoxFuture, LocalBoxFuture};
 use std::{error::Error, sync::Arc};
@@ -107,7 +107,11 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
     let bridge = config.network.bridge.clone();
     let further =
         crate::guests::further_addresses::Asker { me, bridge, consensus: consensus.clone(), gossip: gossip.clone() };
+    let (pools, published) = (jobs.pools.clone(), Default::default());
+    let drives = Arc::new(Drives { me, consensus: consensus.clone(), gossip: gossip.clone(), pools, published });
+    doctor.add_probe(drives.clone());
     let upkeep: [BoxFuture<'static, ()>; _] = [
+        Box::pin(drives.watch(periodic.clone())),
         Box::pin(pass_accel_on(changing, accel, jobs.clone())),
         Box::pin(jobs.watch_replaced(me, periodic.clone())),
         Box::pin(own_record::report_libvirt(workload.hypervisor().health(), gossip.clone(), periodic.clone())),

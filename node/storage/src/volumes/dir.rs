@@ -16,6 +16,7 @@ mod vm_files;
 
 pub(super) use increments::Increment;
 pub(super) use packing::{FilePiece, PackedFiles};
+pub(super) use vm_files::owner;
 
 use super::{
     Merge, Snapshot, SnapshotKind, Volume, VolumeError, Which,
@@ -48,7 +49,7 @@ use waifud_common::{
     shell::quote,
 };
 use waifud_model::{
-    ids::{SnapshotId, TaskId, VmId},
+    ids::{NodeId, SnapshotId, TaskId, VmId},
     name::PoolName,
     size::ByteSize,
     template::ImageFormat,
@@ -61,6 +62,10 @@ const MARK: &str = "pool-owner";
 pub(super) struct DirPool {
     dir: PathBuf,
     images: PathBuf,
+    /// The name of the file with its mark.
+    mark: String,
+    /// Whether its files name those below them without a path, so that they can be linked into another directory while they are open.
+    is_portable: bool,
     pub(super) tool: Arc<dyn Tool>,
     features: Arc<Mutex<Features>>,
     turns: Arc<Mutex<BTreeMap<VmId, Arc<Mutex<()>>>>>,
@@ -80,12 +85,35 @@ impl DirPool {
         Self {
             dir,
             images,
+            mark: MARK.to_owned(),
+            is_portable: false,
             tool,
             features: Arc::default(),
             turns: Arc::default(),
             share: Arc::default(),
             naming: Arc::default(),
             committed: Arc::default(),
+        }
+    }
+
+    /// For a directory in which each node has its own mark.
+    pub(super) fn with_mark_of(self, node: NodeId) -> Self {
+        Self { mark: format!("{MARK}-{node}"), ..self }
+    }
+
+    /// A pool like this one in a directory that also has the images. Without a directory, it is empty and takes no files.
+    pub(super) fn portable(&self, dir: Option<PathBuf>) -> Self {
+        let share = Arc::new(Mutex::new(if dir.is_some() { Share::All } else { Share::Only(BTreeSet::new()) }));
+        Self { dir: dir.unwrap_or_else(|| self.dir.clone()), is_portable: true, share, ..self.clone() }
+    }
+
+    /// Blocks. A full pool must be usable, so that disks can be deleted.
+    pub(super) fn find_features(&self) {
+        match Features::of(&self.dir) {
+            Ok(found) => *self.features.lock() = found,
+            Err(error) => {
+                tracing::warn!(dir = ?self.dir, %error, "could not test a pool for O_DIRECT and reflinks; it uses neither")
+            }
         }
     }
 
@@ -97,7 +125,7 @@ impl DirPool {
         *self.features.lock()
     }
 
-    fn files(&self, vm: VmId) -> VmFiles {
+    pub(super) fn files(&self, vm: VmId) -> VmFiles {
         self.files_in(Area::Live, vm)
     }
 
@@ -150,12 +178,12 @@ impl Pool for DirPool {
     }
 
     async fn examine(&self) -> Result<Option<Examined>> {
-        on_thread(self, |Self { dir, tool, .. }| {
+        on_thread(self, |Self { dir, mark, tool, .. }| {
             let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().to_owned();
-            let read = |name| files::read(&dir.join(name)).map(|found| found.map(text)).map_err(at("read", dir));
+            let read = |name: &str| files::read(&dir.join(name)).map(|found| found.map(text)).map_err(at("read", dir));
             let Some(id) = read(ID)? else { return Ok(None) };
             let room = tool.room(dir).map_err(at("look at", dir))?;
-            Ok(Some(Examined { id, mark: read(MARK)?.unwrap_or_default(), room, ..Examined::default() }))
+            Ok(Some(Examined { id, mark: read(mark)?.unwrap_or_default(), room, ..Examined::default() }))
         })
         .await
     }
@@ -183,29 +211,25 @@ impl Pool for DirPool {
 
     async fn set_mark(&self, mark: &str) -> Result<()> {
         let line = format!("{mark}\n");
-        on_thread(&self.dir.join(MARK), move |path| files::replace(path, line.as_bytes()).map_err(at("write", path)))
-            .await
+        on_thread(&self.dir.join(&self.mark), move |path| {
+            files::replace(path, line.as_bytes()).map_err(at("write", path))
+        })
+        .await
     }
 
     fn mark_command(&self, mark: &str) -> String {
-        format!("echo {mark} > {}", quote(&self.dir.join(MARK).to_string_lossy()))
+        format!("echo {mark} > {}", quote(&self.dir.join(&self.mark).to_string_lossy()))
     }
 
     async fn open(&self) -> Result<()> {
-        on_thread(self, |Self { dir, features, share, .. }| {
+        on_thread(self, |pool @ Self { dir, share, .. }| {
             if *share.lock() == Share::All {
                 names_in(dir)?
                     .iter()
                     .filter(|name| name.starts_with(UNFINISHED))
                     .try_for_each(|name| unlink(dir, name))?;
             }
-            // A full pool must be usable, so that disks can be deleted.
-            match Features::of(dir) {
-                Ok(found) => *features.lock() = found,
-                Err(error) => {
-                    tracing::warn!(?dir, %error, "could not test a pool for O_DIRECT and reflinks; it uses neither")
-                }
-            }
+            pool.find_features();
             Ok(())
         })
         .await
@@ -253,7 +277,7 @@ impl Pool for DirPool {
                 } else if of == vm {
                     (self.overlay(vm, Some((&self.dir.join(&name), ImageFormat::Qcow2)), size).await?, Some(name))
                 } else {
-                    (self.copy_of(vm, &self.read(of, part, Some(id)).await?, size).await?, None)
+                    return self.add_copy(vm, which, &self.read(of, part, Some(id)).await?, size).await;
                 }
             }
         };
@@ -295,19 +319,8 @@ impl Pool for DirPool {
         on_thread(&self.files(vm), move |files| files.used_above(id)).await
     }
 
-    async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {
-        let (tree, name) = self.find(vm, which, None).await?;
-        let [old, new] = [which.file(vm), to.file(to_vm)];
-        if tree.parent(&name).is_none() {
-            on_thread(&self.files(vm), move |files| files.link(&name, &files.path(&new))).await?;
-        } else if to_vm == vm {
-            let renamed = move |tree: &mut Tree| Ok(tree.disks.remove(&old).and(tree.disks.insert(new, name)));
-            on_thread(&self.files(vm), move |files| files.change(renamed)).await?;
-        } else {
-            let copy = self.copy_of(to_vm, &self.read(vm, which, None).await?, self.size(vm, which).await?).await?;
-            self.install(to_vm, to, copy, Layer::default()).await?;
-        }
-        self.remove(Area::Live, vm, which).await
+    async fn rename(&self, from: (VmId, &Which), to: (VmId, &Which)) -> Result<()> {
+        self.rename_into(from, self, to).await
     }
 
     async fn remove(&self, area: Area, vm: VmId, which: &Which) -> Result<()> {

@@ -111,9 +111,14 @@ pub enum VolumeError {
     Zfs { command: String, message: String },
     #[error("{command} failed: {message}")]
     Ceph { command: String, message: String },
-    /// A move or a failover has given this image to another node.
-    #[error("{0} on Ceph belongs to another node now")]
+    /// A move or a failover has given this image or directory to another node.
+    #[error("{0} belongs to another node now")]
     HeldElsewhere(String),
+    #[error(
+        "its old guest still has its locks on the NFS server. It starts when that guest has ended, or when the server has not heard \
+         its host for one lease, which is 90 s on Linux"
+    )]
+    StillLocked,
     #[error(
         "a guest at {0} has its disks on Ceph open in this node's name, so one of the two machines is a copy of the other. Switch \
          the copy off; this one then goes on within a minute"

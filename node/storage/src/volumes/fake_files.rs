@@ -148,11 +148,11 @@ impl FakeFiles {
 
     /// Opens a file and those below it.
     pub fn open_chain(&self, top: &Path, writable: bool) -> io::Result<Chain> {
-        let mut chain = Chain { files: Vec::new(), host: self.clone() };
+        let mut chain = Chain { files: Vec::new(), has_locks: true, host: self.clone() };
         let mut next = Some(top.to_owned());
         while let Some(path) = next {
             let file = open(&path, writable && chain.files.is_empty())?;
-            next = Layer::read(&file)?.below;
+            next = Layer::read(&file)?.below.map(|below| path.with_file_name("").join(below));
             chain.files.push((path, file));
         }
         Ok(chain)
@@ -241,6 +241,7 @@ fn failed(vm: VmId, path: &Path) -> impl FnOnce(io::Error) -> VolumeError {
 pub struct Chain {
     files: Vec<(PathBuf, Locked)>,
     host: FakeFiles,
+    has_locks: bool,
 }
 
 impl Chain {
@@ -260,7 +261,14 @@ impl Chain {
     }
 
     pub fn change(&self, change: impl FnOnce(&mut Layer)) -> io::Result<()> {
+        self.has_locks.ok_or(io::ErrorKind::StaleNetworkFileHandle)?;
         self.host.change(&self.files[0], change)
+    }
+
+    /// As an NFS server does when the lease of a host has run out. All later writes fail.
+    pub fn drop_locks(&mut self) -> io::Result<()> {
+        self.has_locks = false;
+        self.files.iter().try_for_each(|(_, file)| lock_as(file, libc::F_UNLCK))
     }
 
     /// Continues in an empty file on top.
@@ -281,7 +289,11 @@ impl Chain {
         set_lock(&base.1, merged.is_ok() && finish && at == 0)?;
         if merged.is_ok() && finish {
             if let Some(above) = at.checked_sub(1) {
-                self.host.change(&self.files[above], |layer| layer.below = Some(base.0.clone()))?;
+                self.host.change(&self.files[above], |layer| {
+                    let is_relative = layer.below.as_ref().is_some_and(|old| old.is_relative());
+                    layer.below =
+                        if is_relative { base.0.file_name().map(PathBuf::from) } else { Some(base.0.clone()) };
+                })?;
             }
             self.files.remove(at);
         }

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!   Pools (which disk is where; ids, reserve, deleted VMs) ──> Pool ──┬── dir: trees of qcow2 files
+//!                                                                     ├── nfs: such trees on a server, which nodes share
 //!                                                                     ├── outside: the disks of imported VMs
 //!                                                                     ├── rbd: images on Ceph, which nodes share
 //!                                                                     └── zfs: volumes and their clones
@@ -41,8 +42,10 @@ mod error;
 mod export;
 pub mod fake;
 pub mod fake_files;
+mod fence;
 mod names;
 mod nbd;
+mod nfs;
 mod outside;
 mod pool;
 mod pools;
@@ -62,13 +65,14 @@ mod zfs;
 pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
 pub use export::Export;
+pub use fence::{FenceStatus, ImageOwnership};
 pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
-    CephStatus, Claimant, Departure, DiskFile, DiskImportError, DomainNote, Hold, IncomingBlock, IncomingDisk,
-    Leftover, Members, Move, Payload, PoolSettings, PoolStatus, Pools, PreparedSnapshot, SnapshotDisk, UnusedDisk,
+    Claimant, Departure, Deviation, DiskFile, DiskImportError, DomainNote, Hold, IncomingBlock, IncomingDisk, Leftover,
+    Members, Move, Payload, PoolSettings, PoolStatus, Pools, PreparedSnapshot, SnapshotDisk, Trial, UnusedDisk,
 };
-pub use rbd::{CephAccess, Danger, ImageOwnership, MissingRight, Remote, ceph_path, fake as fake_ceph, is_on_ceph};
+pub use rbd::{CephAccess, Danger, MissingRight, Remote, ceph_path, fake as fake_ceph, is_on_ceph};
 pub use records::DiskPlaces;
 pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
@@ -82,6 +86,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
 };
+use waifud_common::nfs::is_on_share;
 use waifud_model::{
     hardware::DataDisk,
     ids::{Generation, SnapshotId, VmId},
@@ -107,6 +112,11 @@ impl Volume {
     /// One in a file or a device.
     pub const fn local(path: PathBuf, format: ImageFormat, cached: bool) -> Self {
         Self { path, format, cached, remote: None }
+    }
+
+    /// Whether other nodes can open it too. It then needs no file of this node.
+    pub fn is_shared(&self) -> bool {
+        self.remote.is_some() || is_on_share(&self.path)
     }
 }
 
@@ -199,6 +209,11 @@ pub trait Volumes: Send + Sync + Debug {
     /// Enlarges the device of a disk that a guest has open, so that the hypervisor can grow the disk.
     async fn extend(&self, _vm: VmId, _which: &Which, _size: ByteSize) -> Result<(), VolumeError> {
         Ok(())
+    }
+
+    /// Whether a guest whose writes keep failing must have lost its locks on an NFS server. Only a new guest gets them again.
+    async fn has_dropped_locks(&self, _vm: VmId) -> bool {
+        false
     }
 
     /// The root disk of a life of `vm`, if there is one.

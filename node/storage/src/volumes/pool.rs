@@ -4,6 +4,7 @@ use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
     dir::DirPool,
+    fence::Fence,
     rbd::RbdPool,
     shipment::{Holdings, Packed, Piece, Receiver, Sender},
     work::{Result, Source},
@@ -37,6 +38,8 @@ pub(super) struct Examined {
     pub(super) without_quota: Option<ByteSize>,
     /// It reads but does not write, as the warning explains.
     pub(super) is_stuck: bool,
+    /// See [`PoolRecord::is_unproven`](waifud_model::storage::PoolRecord::is_unproven).
+    pub(super) is_unproven: bool,
 }
 
 #[derive(Debug, Default)]
@@ -94,7 +97,12 @@ pub(super) enum Area {
 #[async_trait]
 pub(super) trait Pool: Send + Sync + Debug {
     /// Itself, if other nodes have it too.
-    fn shared(&self) -> Option<&RbdPool> {
+    fn shared(&self) -> Option<&dyn Fence> {
+        None
+    }
+
+    /// Itself, if it is on Ceph.
+    fn ceph(&self) -> Option<&RbdPool> {
         None
     }
 

@@ -9,8 +9,12 @@ mod handover;
 mod holds;
 mod import;
 mod inventory;
+mod list;
 mod marks;
+mod mounting;
 mod moves;
+mod of_cluster;
+mod prerequisites;
 mod replica;
 mod sharing;
 mod shipping;
@@ -26,7 +30,7 @@ pub use holds::Hold;
 pub use import::{DiskImportError, IncomingBlock, IncomingDisk};
 pub use inventory::DiskFile;
 pub use moves::Move;
-pub use sharing::CephStatus;
+pub use of_cluster::{Deviation, Trial};
 pub use shipping::Payload;
 pub use snapshots::PreparedSnapshot;
 pub use status::{PoolSettings, PoolStatus};
@@ -36,6 +40,7 @@ use super::{
     Deleted, Merge, Volume, VolumeError, Which,
     dir::{DirPool, create_dir},
     error::at,
+    nfs::NfsPool,
     outside::Outside,
     pool::Pool,
     rbd::RbdPool,
@@ -63,7 +68,9 @@ use waifud_model::{
 
 #[derive(Debug)]
 pub struct Pools {
-    all: BTreeMap<PoolName, Arc<WatchedPool>>,
+    all: list::List,
+    changed: tokio::sync::watch::Sender<()>,
+    claimant: Option<Claimant>,
     default: DirPool,
     dir: PathBuf,
     /// Whether the default pool is a plain part of the data directory.
@@ -118,10 +125,13 @@ impl Pools {
             place: dir.display().to_string(),
             reserve,
             ceph: None,
+            source: None,
         };
         let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone(), None);
         Ok(Self {
-            all: [(PoolName::default(), watched)].into(),
+            all: list::List::new([(PoolName::default(), watched)].into()),
+            changed: Default::default(),
+            claimant: None,
             default,
             dir,
             is_inside,
@@ -132,37 +142,17 @@ impl Pools {
         })
     }
 
-    /// Adds the named pools, and has all pools marked with their owner. `recorded` has the ids from the node's record, for a
-    /// machine that has lost its notes or replaces another one.
-    pub fn with(
-        mut self,
-        named: &[PoolSettings],
-        Claimant { cluster, owner, members }: Claimant,
-        recorded: &NodePools,
-    ) -> Result<Self> {
+    /// Adds the named pools and those of the cluster that it had before, and has all pools marked with their owner. `recorded` has the
+    /// ids from the node's record, for a machine that has lost its notes or replaces another one.
+    pub fn with(mut self, named: &[PoolSettings], claimant: Claimant, recorded: &NodePools) -> Result<Self> {
         let default = self.all[&PoolName::default()].settings.clone();
-        for settings in named.iter().chain([&default]) {
-            let images = self.default.images().to_owned();
-            let pool: Box<dyn Pool> = match (settings.kind, settings.ceph.clone()) {
-                _ if settings.name.is_default() => Box::new(self.default.clone()),
-                (_, Some(access)) => {
-                    let pool = RbdPool::new(settings.name.clone(), &settings.place, access, owner.node, images);
-                    Box::new(if let Some(fake) = self.fake_ceph.clone() { pool.on_fake(fake) } else { pool })
-                }
-                (PoolKind::Zfs, None) => Box::new(ZfsPool::new(&settings.place, cluster, images)),
-                (_, None) => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
-            };
-            let applicant = Applicant {
-                me: User::new(settings.name.clone(), owner.clone()),
-                configured: named.iter().chain([&default]).map(|pool| pool.name.clone()).collect(),
-                is_directory: settings.kind == PoolKind::Dir,
-                is_inside: self.is_inside && settings.name.is_default(),
-            };
-            let claim =
-                Claim { applicant, members: members.clone(), home: self.dir.clone(), decided: Default::default() };
-            let watched = WatchedPool::new(settings.clone(), pool, self.records.clone(), Some(claim));
-            self.all.insert(settings.name.clone(), watched);
-        }
+        // Of two with one name, the later one counts.
+        let all = of_cluster::noted(&self.records).into_iter().chain(named.iter().cloned()).chain([default]);
+        let all = BTreeMap::from_iter(all.map(|settings| (settings.name.clone(), settings)));
+        let names: BTreeSet<_> = all.keys().cloned().collect();
+        let all = all.into_iter().map(|(name, settings)| (name, self.watch(settings, &claimant, names.clone())));
+        self.all = list::List::new(all.collect());
+        self.claimant = Some(claimant);
         for (name, record) in recorded {
             if self.records.pool_id(name)?.is_none() {
                 if self.records.read(&past_of(name))?.is_none() {
@@ -172,6 +162,32 @@ impl Pools {
             }
         }
         Ok(self)
+    }
+
+    /// `configured` are the names of all pools of this node.
+    fn watch(&self, settings: PoolSettings, claimant: &Claimant, configured: BTreeSet<PoolName>) -> Arc<WatchedPool> {
+        let Claimant { cluster, owner, members } = claimant.clone();
+        let images = self.default.images().to_owned();
+        let pool: Box<dyn Pool> = match (settings.kind, settings.ceph.clone()) {
+            _ if settings.name.is_default() => Box::new(self.default.clone()),
+            (_, Some(access)) => {
+                let pool = RbdPool::new(settings.name.clone(), &settings.place, access, owner.node, images);
+                Box::new(if let Some(fake) = self.fake_ceph.clone() { pool.on_fake(fake) } else { pool })
+            }
+            (PoolKind::Nfs, None) => {
+                Box::new(NfsPool::new(PathBuf::from(&settings.place), owner.node, self.default.tool.clone()))
+            }
+            (PoolKind::Zfs, None) => Box::new(ZfsPool::new(&settings.place, cluster, images)),
+            (_, None) => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
+        };
+        let applicant = Applicant {
+            me: User::new(settings.name.clone(), owner),
+            configured,
+            is_directory: settings.kind == PoolKind::Dir,
+            is_inside: self.is_inside && settings.name.is_default(),
+        };
+        let claim = Claim { applicant, members, home: self.dir.clone(), decided: Default::default() };
+        WatchedPool::new(settings, pool, self.records.clone(), Some(claim))
     }
 
     /// Gives the default pool the id that it had on a lost machine, unless it has an id. Returns whether it did. Fails if its
@@ -193,6 +209,13 @@ impl Pools {
         join_all(self.all.values().map(WatchedPool::status)).await
     }
 
+    /// Without the pools in which this node can have nothing.
+    async fn with_statuses(&self) -> Vec<(&Arc<WatchedPool>, PoolStatus)> {
+        let all = Vec::from_iter(self.all.values());
+        let statuses = join_all(all.iter().copied().map(WatchedPool::status)).await;
+        all.into_iter().zip(statuses).filter(|(watched, _)| !watched.is_untouched()).collect()
+    }
+
     /// The pools that have not answered for some seconds. This asks none of them.
     pub fn hanging(&self) -> Vec<PoolStatus> {
         self.all.values().filter_map(|watched| watched.hanging()).collect()
@@ -200,14 +223,17 @@ impl Pools {
 
     /// Examines a pool. Fails if it is unavailable.
     pub async fn status(&self, name: &PoolName) -> Result<PoolStatus> {
-        let unknown = || VolumeError::Unavailable {
+        self.watched(name)?.status().await.available()
+    }
+
+    fn watched(&self, name: &PoolName) -> Result<&Arc<WatchedPool>> {
+        self.all.get(name).ok_or_else(|| VolumeError::Unavailable {
             pool: name.clone(),
             why: match name.is_outside() {
                 true => "it only stands for the disks that imported VMs came with".to_owned(),
-                false => "this node's configuration has no such [[pool]]".to_owned(),
+                false => "this node has no such pool; see waifuctl pool list".to_owned(),
             },
-        };
-        self.all.get(name).ok_or_else(unknown)?.status().await.available()
+        })
     }
 
     /// The pool of each disk that was created for a VM and is in use, whether or not it can be found now.
@@ -227,22 +253,24 @@ impl Pools {
         if name.is_outside() {
             return Ok(&self.outside);
         }
-        self.status(name).await?;
-        Ok(&*self.all[name].pool)
+        let watched = self.watched(name)?;
+        watched.status().await.available().map(|_| &*watched.pool)
     }
 
     /// The pools that can be used now, and last the disks outside them.
     async fn available(&self) -> Vec<(&PoolName, &dyn Pool)> {
         static OUTSIDE: LazyLock<PoolName> = LazyLock::new(PoolName::outside);
-        let all = self.all.iter().zip(self.statuses().await);
-        let usable =
-            all.filter_map(|((name, watched), status)| status.available().ok().map(|_| (name, &*watched.pool)));
+        let all = self.with_statuses().await.into_iter();
+        let usable = all
+            .filter_map(|(watched, status)| status.available().ok().map(|_| (&watched.settings.name, &*watched.pool)));
         usable.chain([(&*OUTSIDE, &self.outside as &dyn Pool)]).collect()
     }
 
     /// True if no pool is missing in the result of [`Self::available`].
     fn are_all(&self, available: &[(&PoolName, &dyn Pool)]) -> bool {
-        available.len() > self.all.len()
+        self.all
+            .iter()
+            .all(|(name, watched)| watched.is_untouched() || available.iter().any(|(other, _)| *other == name))
     }
 
     /// See [`WatchedPool::admit`].

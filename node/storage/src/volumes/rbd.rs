@@ -14,7 +14,6 @@ mod simulation;
 mod watchers;
 
 pub use client::{CephAccess, Remote, is_on_ceph};
-pub use fence::ImageOwnership;
 pub use health::MissingRight;
 pub use names::ceph_path;
 pub use watchers::Danger;
@@ -22,6 +21,7 @@ pub use watchers::Danger;
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
+    fence::Fence,
     pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     work::{Result, Source, names_in, on_thread, unique},
 };
@@ -31,13 +31,7 @@ use futures::future::try_join_all;
 use images::{Memory, OURS, part_name};
 use names::{Image, LIVE, Shelf, content_of};
 use parking_lot::Mutex;
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    slice,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, slice, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use waifud_model::{
     ids::{NodeId, SnapshotId, VmId},
@@ -108,25 +102,6 @@ impl RbdPool {
         Volume { path: ceph_path(&remote.image), format: ImageFormat::Raw, cached: false, remote: Some(remote.into()) }
     }
 
-    pub(super) fn has_path(&self, path: &Path) -> bool {
-        path.starts_with(format!("rbd:{}", self.pool))
-    }
-
-    /// When Ceph last answered.
-    pub(super) fn heard(&self) -> Option<Instant> {
-        self.memory.lock().heard
-    }
-
-    /// Reads the names again, because another node has changed some.
-    pub(super) async fn look_again(&self) -> Result<()> {
-        self.list().await
-    }
-
-    /// The images of VMs and the nodes that they are named for, by the last list.
-    pub(super) fn holders(&self) -> Vec<(String, NodeId)> {
-        self.memory.lock().images.values().flatten().map(|image| (self.spec(image), image.node)).collect()
-    }
-
     /// Reads how much space the images of a VM take, which [`Pool::inventory`] never does.
     pub(super) async fn measure(&self, vm: VmId) -> Result<()> {
         try_join_all(self.own(LIVE, Some(vm)).await?.iter().map(|image| self.measure_one(image))).await.map(drop)
@@ -157,7 +132,11 @@ impl RbdPool {
 
 #[async_trait]
 impl Pool for RbdPool {
-    fn shared(&self) -> Option<&RbdPool> {
+    fn shared(&self) -> Option<&dyn Fence> {
+        Some(self)
+    }
+
+    fn ceph(&self) -> Option<&RbdPool> {
         Some(self)
     }
 

@@ -7,16 +7,17 @@
 //!   <disk>.kept            no VM uses the disk; may contain the VM that moved away from it, and when a user removed it
 //!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
 //!   <pool>.pool            the id of a pool
+//!   cluster-pools.json     the pools of the cluster that this node has opened
 //!   <pool>.claim           what this data directory has had to do with a pool
 //!   <pool>.share-<node>    this node's VMs in a directory that others use too
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
 //!   <disk>.uefi            those for a root disk that has not been started yet, or whose VM was deleted
-//!   <vm>.taking-<pool>     a failover is taking the VM's images on Ceph, and these notes do not show that yet
+//!   <vm>.taking-<pool>     a failover is taking the VM's disks in a shared pool, and these notes do not show that yet
 //!   <vm>.original.xml, …   see `DomainNote`
 //! ```
 
 use super::{
-    DomainNote, Which,
+    DomainNote, PoolSettings, Which,
     error::at,
     work::{Result, crash_point, names_in, unlink},
 };
@@ -38,6 +39,7 @@ const KEPT: &str = ".kept";
 const REMOVED: &str = "removed=";
 const MOVING: &str = ".moving";
 const POOL: &str = ".pool";
+const CLUSTER_POOLS: &str = "cluster-pools.json";
 const UEFI: &str = ".uefi";
 
 #[derive(Debug, Clone)]
@@ -76,7 +78,7 @@ pub(super) struct Kept {
 
 impl Records {
     /// The directory is beside the default pool, which may be a mount point or a link.
-    fn beside(default_pool: &Path) -> Self {
+    pub(super) fn beside(default_pool: &Path) -> Self {
         Self(default_pool.with_added_extension("made"))
     }
 
@@ -196,6 +198,18 @@ impl Records {
 
     pub(super) fn set_pool_id(&self, pool: &PoolName, id: &str) -> Result<()> {
         self.write(&format!("{pool}{POOL}"), id.as_bytes())
+    }
+
+    pub(super) fn forget_pool_id(&self, pool: &PoolName) -> Result<()> {
+        unlink(&self.0, &format!("{pool}{POOL}"))
+    }
+
+    pub(super) fn cluster_pools(&self) -> PathBuf {
+        self.0.join(CLUSTER_POOLS)
+    }
+
+    pub(super) fn set_cluster_pools(&self, pools: &[PoolSettings]) -> Result<()> {
+        self.set_json(CLUSTER_POOLS, &pools)
     }
 
     pub(super) fn variables(&self, owner: impl Display) -> Result<Option<Vec<u8>>> {

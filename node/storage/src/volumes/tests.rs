@@ -6,6 +6,7 @@ mod exports;
 mod fixture;
 mod import;
 mod moves;
+mod nfs;
 mod owners;
 mod replicas;
 mod suite;

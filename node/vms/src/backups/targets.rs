@@ -109,9 +109,9 @@ impl Backups {
 
     /// The free space and the size of a directory. A dead NFS server holds up only one thread.
     pub async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
-        let location = Some(target.access.location.clone()).filter(|location| location.starts_with('/'))?;
+        let location = waifud_backup::directory_of(&target.access.location)?;
         let turn = Arc::clone(&self.targets.of(&target.name).measuring).lock_owned().await;
-        let measure = move || (nix::sys::statvfs::statvfs(location.as_str()), turn);
+        let measure = move || (nix::sys::statvfs::statvfs(&location), turn);
         let found = tokio::task::spawn_blocking(measure).await.ok()?.0.ok()?;
         let bytes = |blocks: u64| ByteSize::bytes(blocks.saturating_mul(found.fragment_size()));
         Some((bytes(found.blocks_available()), bytes(found.blocks())))

@@ -25,7 +25,7 @@ pub(crate) struct Seen {
 
 impl Jobs {
     pub fn danger(&self, vm: VmId) -> Option<Diagnosis> {
-        self.on_ceph.lock().get(&vm)?.dangers.lasting.clone()
+        self.in_shared.lock().get(&vm)?.dangers.lasting.clone()
     }
 
     /// Never returns.
@@ -36,7 +36,7 @@ impl Jobs {
                 if vm.phase == Phase::Live && vm.spec.disks().any(|(pool, _)| self.pools.is_shared(pool)) {
                     result = result.and(self.look_for_danger(&vm).await);
                     sleep(BETWEEN_VMS).await;
-                } else if let Some(known) = self.on_ceph.lock().get_mut(&vm.id) {
+                } else if let Some(known) = self.in_shared.lock().get_mut(&vm.id) {
                     known.dangers = Seen::default();
                 }
             }
@@ -46,6 +46,9 @@ impl Jobs {
     }
 
     async fn look_for_danger(&self, vm: &Vm) -> Result<()> {
+        if self.pools.ceph_accesses().is_empty() {
+            return Ok(());
+        }
         for (pool, _) in vm.spec.disks().filter(|(pool, _)| self.pools.is_shared(pool)) {
             // That has a finding of its own.
             if self.pools.status(pool).await.is_err() {
@@ -63,7 +66,7 @@ impl Jobs {
         {
             return Ok(());
         }
-        let mut on_ceph = self.on_ceph.lock();
+        let mut on_ceph = self.in_shared.lock();
         let Seen { last, lasting } = &mut on_ceph.entry(vm.id).or_default().dangers;
         let before = std::mem::replace(last, found.clone());
         let now =

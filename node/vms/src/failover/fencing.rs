@@ -1,4 +1,4 @@
-//! What this node does for its guests on Ceph, so that another node can take them over: see [`Pools::fence`].
+//! What this node does for its guests in shared pools, so that another node can take them over: see [`Pools::fence`].
 //!
 //! [`Pools::fence`]: waifud_storage::volumes::Pools::fence
 
@@ -18,14 +18,14 @@ use waifud_model::{
     ids::{NodeId, VmId},
     vm::{Phase, Vm},
 };
-use waifud_storage::volumes::{CephAccess, VolumeError, is_on_ceph};
+use waifud_storage::volumes::{CephAccess, VolumeError};
 use waifud_tasks::{Next, Periodic};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// What this run of the daemon has stored in Ceph for a guest, and seen there.
+/// What this run of the daemon has stored in those pools for a guest, and seen there.
 #[derive(Debug, Default)]
-pub(crate) struct OnCeph {
+pub(crate) struct InShared {
     pub(super) dangers: super::dangers::Seen,
     /// The disks whose clients are registered.
     registered: BTreeSet<PathBuf>,
@@ -40,8 +40,8 @@ async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[
 
 impl Jobs {
     pub(crate) async fn register_new_clients(&self, vm: VmId) -> Result<()> {
-        let open = self.open_on_ceph(vm).await?;
-        if open == self.on_ceph.lock().entry(vm).or_default().registered {
+        let open = self.open_shared(vm).await?;
+        if open == self.in_shared.lock().entry(vm).or_default().registered {
             return Ok(());
         }
         self.register(vm, open).await
@@ -54,26 +54,32 @@ impl Jobs {
         }
         let path = self.hypervisor.firmware_files(vm.id).await?;
         let now = Some((path.clone(), written_at(path).await?));
-        if self.on_ceph.lock().entry(vm.id).or_default().variables != now {
+        if self.in_shared.lock().entry(vm.id).or_default().variables != now {
             self.pools.share_variables(vm, &self.variables(vm.id, vm.disk_life).await?).await?;
-            self.on_ceph.lock().entry(vm.id).or_default().variables = now;
+            self.in_shared.lock().entry(vm.id).or_default().variables = now;
         }
         Ok(())
     }
 
-    async fn open_on_ceph(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
-        Ok(self.hypervisor.open_files(vm).await?.into_iter().filter(|path| is_on_ceph(path)).collect())
+    async fn open_shared(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
+        Ok(self
+            .hypervisor
+            .open_files(vm)
+            .await?
+            .into_iter()
+            .filter(|path| self.pools.shared_with(path).is_some())
+            .collect())
     }
 
     /// Registers the guest's clients of these disks. A guest that comes too late for that is destroyed.
     pub(crate) async fn register(&self, vm: VmId, open: BTreeSet<PathBuf>) -> Result<()> {
-        self.on_ceph.lock().entry(vm).or_default().registered.clear();
+        self.in_shared.lock().entry(vm).or_default().registered.clear();
         let registered = self.pools.register(vm, &open).await;
         if matches!(registered, Err(VolumeError::HeldElsewhere(_))) {
             self.hypervisor.force_stop(vm).await?;
         }
         registered?;
-        self.on_ceph.lock().entry(vm).or_default().registered = open;
+        self.in_shared.lock().entry(vm).or_default().registered = open;
         Ok(())
     }
 
@@ -84,17 +90,17 @@ impl Jobs {
         if !has_shared || self.moves.of(vm).is_some_and(|note| !note.is_incoming) {
             return Ok(());
         }
-        self.register(vm, self.open_on_ceph(vm).await?).await
+        self.register(vm, self.open_shared(vm).await?).await
     }
 
-    /// Never returns, unless this node has no pool on Ceph.
-    pub(crate) async fn watch_ceph(self: Arc<Self>, me: NodeId, periodic: Periodic) {
-        if self.pools.ceph_accesses().is_empty() {
+    /// Never returns. It begins with this node's first shared pool.
+    pub(crate) async fn watch_shared(self: Arc<Self>, me: NodeId, periodic: Periodic) {
+        if self.pools.changes().wait_for(|()| self.pools.has_shared()).await.is_err() {
             return;
         }
         let this = Arc::clone(&self);
         let mut keys = BTreeMap::new();
-        let upkeep = periodic.work("guests on Ceph", LOOK_EVERY).run(async move || {
+        let upkeep = periodic.work("guests in shared pools", LOOK_EVERY).run(async move || {
             this.pools.lost().into_iter().for_each(|vm| this.wake(vm));
             this.notice_variables().await?;
             this.give_keys(&mut keys).await?;
@@ -111,7 +117,7 @@ impl Jobs {
     }
 
     async fn notice_variables(&self) -> Result<()> {
-        let all: Vec<_> = self.on_ceph.lock().iter().map(|(vm, known)| (*vm, known.variables.clone())).collect();
+        let all: Vec<_> = self.in_shared.lock().iter().map(|(vm, known)| (*vm, known.variables.clone())).collect();
         for (vm, known) in all {
             if let Some((path, at)) = known
                 && written_at(path).await? != at
@@ -165,7 +171,7 @@ impl Jobs {
             (false, _) => {}
             (true, true) => self.report(vm.id, "its guest is on the network again".to_owned()),
             (true, false) => {
-                tracing::warn!(vm = %vm.id, "cut a guest off the network: this node reaches neither Ceph nor a quorum")
+                tracing::warn!(vm = %vm.id, "cut a guest off the network: this node reaches neither its pool nor a quorum")
             }
         }
         Ok(())

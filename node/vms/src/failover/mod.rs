@@ -4,6 +4,8 @@
 //! An image's name has the only node that may use it, and the VM's `Moves::epoch` (`volumes/rbd/names.rs`). So the rest of the
 //! storage treats a shared pool as this node's own, and a move or a failover renames the images (`volumes/pools/sharing.rs`).
 //!
+//! On NFS, the same steps work on a directory for each VM (`volumes/nfs/fence.rs`).
+//!
 //! Ceph's locks alone let two guests write. The fence is in `volumes/rbd/fence.rs`: a guest starts paused, registers its Ceph
 //! clients, and checks the names before it runs. A failover renames the images, and then puts the registered clients on the
 //! blocklist. Neither asks the other node, so a start needs no quorum. **Each resume must register first**

@@ -1,5 +1,5 @@
 //! Cuts a guest off the network that a restore or a failover has replaced, while libvirt is down and cannot switch it off, or may
-//! hang on it because Ceph is lost.
+//! hang on it because its shared pool is lost.
 
 use crate::jobs::{Jobs, Result};
 use std::{sync::Arc, time::Duration};
@@ -14,13 +14,13 @@ impl Jobs {
     /// Never returns.
     pub async fn watch_replaced(self: Arc<Self>, me: NodeId, periodic: Periodic) {
         let health = self.hypervisor.health();
-        let work = periodic.work("replaced guests", LOOK_EVERY).woken_by(health.clone());
+        let work = periodic.work("replaced guests", LOOK_EVERY).woken_by(health.clone()).woken_by(self.pools.changes());
         let round = async move || {
-            let mut on_ceph = self.observer.pools(me);
-            on_ceph.retain(|pool, _| self.pools.is_shared(pool));
-            let has_lost_ceph = on_ceph.values().any(|pool| pool.health == PoolHealth::Unavailable);
-            if !has_lost_ceph && matches!(*health.borrow(), Health::Up | Health::Unknown) {
-                return Ok(if self.pools.ceph_accesses().is_empty() { Next::WhenWoken } else { Next::Interval });
+            let mut shared = self.observer.pools(me);
+            shared.retain(|pool, _| self.pools.is_shared(pool));
+            let has_lost_one = shared.values().any(|pool| pool.health == PoolHealth::Unavailable);
+            if !has_lost_one && matches!(*health.borrow(), Health::Up | Health::Unknown) {
+                return Ok(if self.pools.has_shared() { Next::Interval } else { Next::WhenWoken });
             }
             self.silence_replaced(me).await?;
             Ok(Next::Interval)

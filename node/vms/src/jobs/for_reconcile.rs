@@ -45,7 +45,8 @@ impl Jobs {
             if status.health == PoolHealth::Full {
                 return Ok(Some(format!(
                     "pool {pool} has only {} free, so its VMs are paused and none is started; they continue by themselves when \
-                     there is room. Delete snapshots, disks or other files there, or move a disk: waifuctl disk move",
+                     there is room. Delete snapshots, disks or other files there, move a disk (waifuctl disk move), \
+                     or lower the pool's reserve",
                     status.room.free
                 )));
             }
@@ -67,7 +68,7 @@ impl DiskJobs for Migrator {
         }
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
         if vm.is_none() {
-            jobs.on_ceph.lock().remove(&id);
+            jobs.in_shared.lock().remove(&id);
         }
         let queue = jobs.queue(id);
         let mut state = queue.state();
@@ -116,7 +117,7 @@ impl DiskJobs for Migrator {
         let import = jobs.import(vm).await?;
         let images = jobs.pools.image_ownership(vm).await?;
         if images.is_none() {
-            jobs.on_ceph.lock().remove(&vm.id);
+            jobs.in_shared.lock().remove(&vm.id);
         }
         let has_former_disks = images == Some(ImageOwnership::Takeable) && jobs.pools.has_former_disks(vm).await?;
         let user_disks = jobs.pools.user_disks(vm.id).await?.into_values().map(|disk| disk.path.into()).collect();
@@ -182,7 +183,7 @@ impl DiskJobs for Migrator {
     async fn fence(&self, vm: &Vm) -> Answer<()> {
         let jobs = &self.jobs;
         jobs.pools.fence(vm).await?;
-        jobs.on_ceph.lock().remove(&vm.id);
+        jobs.in_shared.lock().remove(&vm.id);
         // Its disks may be new, and it may lose its node before the next pass.
         Ok(jobs.pools.share_state(vm).await?)
     }

@@ -36,7 +36,7 @@ pub(crate) mod wake_set;
 
 use crate::{
     ahead::Notes,
-    failover::{fencing::OnCeph, ownership::KnownOwnership},
+    failover::{fencing::InShared, ownership::KnownOwnership},
     leases::Leases,
     moves::MoveNotes,
     reconcile::Proposer,
@@ -169,7 +169,7 @@ pub struct Jobs {
     /// Why the last work on a VM's replica has failed.
     replica_problems: Mutex<BTreeMap<VmId, String>>,
     pub(crate) ownership: KnownOwnership,
-    pub(crate) on_ceph: Mutex<BTreeMap<VmId, OnCeph>>,
+    pub(crate) in_shared: Mutex<BTreeMap<VmId, InShared>>,
     pub(crate) queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
     scheduled: Semaphore,
     /// Changes when a VM may need upkeep.
@@ -210,7 +210,7 @@ impl Jobs {
             replicas: WakeSet::default(),
             replica_problems: Mutex::default(),
             ownership: KnownOwnership::default(),
-            on_ceph: Mutex::default(),
+            in_shared: Mutex::default(),
             queues: Mutex::default(),
             scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
             due: watch::Sender::default(),

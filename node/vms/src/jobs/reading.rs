@@ -3,6 +3,7 @@
 use super::{
     JobError, Jobs, Result,
     queue::{Job, Place, Work},
+    requests::is_trying_update,
     snapshots::Wanted,
 };
 use waifud_common::causes::chain;
@@ -56,13 +57,19 @@ impl Jobs {
     /// Takes a temporary snapshot and opens its disks. It stays until the place is dropped.
     pub(crate) async fn lend(&self, vm: VmId, target: &TargetName, task: &Task) -> Result<(Moment, Place)> {
         let job = &self.job(vm, task);
-        self.await_update(job).await?;
-        let lease = job.start(Work::Backup).await?;
-        let turn = self.turn(job).await?;
-        self.merge_before_reading(job).await;
-        self.check_recorded(job.vm).await?;
-        let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary)).await?;
-        let record = self.record(vm).await?;
+        let (lease, turn, snapshot, record) = loop {
+            let has_ended = self.await_update(job).await?;
+            let lease = job.start(Work::Backup).await?;
+            let turn = self.turn(job).await?;
+            self.merge_before_reading(job).await;
+            self.check_recorded(job.vm).await?;
+            let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary)).await?;
+            let record = self.record(vm).await?;
+            // An update may have begun meanwhile, as when both have the same schedule.
+            if !(has_ended && is_trying_update(&record)) {
+                break (lease, turn, snapshot, record);
+            }
+        };
         let variables = self.pools.snapshot_variables(vm, &snapshot).await?;
         let (checkpoint, parent) = self.checkpoint(vm, target).await?.unzip();
         // Finding the changes may take minutes on ZFS and Ceph.

@@ -38,15 +38,24 @@ impl Jobs {
         id: SnapshotId,
         name: Option<SnapshotName>,
     ) -> Result<Snapshot> {
-        let job = self.begin(vm, Kind::Snapshot, "create", Some(by));
-        job.task.finish(self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual })).await)
+        self.take_for(vm, by, Wanted { id, name, kind: SnapshotKind::Manual }).await
     }
 
     /// Takes a snapshot that expires like the one before a restore.
     pub async fn create_safety_snapshot(&self, vm: VmId, by: Actor) -> Result<Snapshot> {
-        let wanted = Wanted::new(SnapshotKind::Safety { run_time: self.pools.deleted().count_run_time()? });
+        let run_time = self.pools.deleted().count_run_time()?;
+        self.take_for(vm, by, Wanted::new(SnapshotKind::Safety { run_time })).await
+    }
+
+    async fn take_for(&self, vm: VmId, by: Actor, wanted: Wanted) -> Result<Snapshot> {
         let job = self.begin(vm, Kind::Snapshot, "create", Some(by));
-        job.task.finish(self.in_turn(&job, self.take(&job, wanted)).await)
+        let taken = async {
+            if wanted.kind == SnapshotKind::Manual {
+                self.await_update(&job).await?;
+            }
+            self.in_turn(&job, self.take(&job, wanted)).await
+        };
+        job.task.finish(taken.await)
     }
 
     /// Deletes a snapshot. Its space is freed afterwards.
@@ -98,6 +107,9 @@ impl Jobs {
             let snapshot = self.source(&job, from).await?;
             Ok(job.task.cancellable(self.pools.export(vm, &snapshot)).await??.into_file())
         };
+        if from.is_none() {
+            self.await_update(&job).await?;
+        }
         self.in_turn(&job, export).await
     }
 
@@ -109,14 +121,14 @@ impl Jobs {
     }
 
     /// Waits while an app tries a new stack, whose data may be damaged and then discarded. The caller has no place in the
-    /// queue yet, because a rollback needs one.
-    pub(super) async fn await_update(&self, job: &Job) -> Result<()> {
+    /// queue yet, because a rollback needs one. Returns false if it has waited in vain.
+    pub(super) async fn await_update(&self, job: &Job) -> Result<bool> {
         let until = Instant::now() + UPDATE_ENDS_WITHIN;
         while is_trying_update(&self.record(job.vm).await?) && Instant::now() < until {
             job.task.log("waiting for the end of the app's update");
             job.task.cancellable(sleep(AGAIN)).await?;
         }
-        Ok(())
+        Ok(Instant::now() < until)
     }
 
     /// Waits for a request's turn. It lets the end of a move go first: the record shows that a move is undone before its source

@@ -41,7 +41,7 @@ impl Jobs {
         let schedules =
             schedules.at_most_every(TICK).retry_after(TICK).run(async move || Ok(this.find_due(me, &mut last).await?));
         let mut running = JoinSet::new();
-        let ceph = Arc::clone(&self).watch_ceph(me, periodic.clone());
+        let ceph = Arc::clone(&self).watch_shared(me, periodic.clone());
         let upkeep = periodic.work("disk upkeep", TICK).woken_by(self.due.subscribe()).run(async move || {
             let next = self.start_due(&mut running);
             while let Some(ended) = running.try_join_next() {

@@ -206,7 +206,7 @@ impl Migrator {
         if holder.records.1 != Some(applied.index) {
             let read = self.jobs.consensus.read(move |view| {
                 let pools = view.node(me)?.map(|node| node.pools).unwrap_or_default();
-                let wants_one = |vm: &Vm| !vm.spec.failover.is_manual() && !vm.spec.is_on_ceph(&pools);
+                let wants_one = |vm: &Vm| !vm.spec.failover.is_manual() && !vm.spec.is_all_shared(&pools);
                 let concerns = |vm: &Vm| vm.moves.lease.is_some() || (wants_one(vm) && vm.phase == Phase::Live);
                 Ok(view.vms_on(me)?.into_iter().filter(concerns).map(|vm| (vm.id, vm)).collect())
             });

@@ -118,7 +118,7 @@ impl Migrator {
     async fn send_all(&self, run: &mut Run, vm: &Vm, migration: &Migration, shipment: Shipment) -> Result<()> {
         let Run { job, attempt, outgoing, away_since, .. } = run;
         let Shipment { mut load, note, stage } = shipment;
-        // The guest runs on here for now, and keeps its images on Ceph and its log.
+        // The guest runs on here for now, and keeps its shared disks and its log.
         let is_early = (migration.mode, migration.phase) == (Mode::Restart, MigrationPhase::Copying);
         let goes_by_point = note.goes_by_point();
 
@@ -137,12 +137,14 @@ impl Migrator {
         if is_early {
             return self.send_disks(job, vm, &load, stage, outgoing).await.map(drop);
         }
-        self.jobs.pools.lend(vm.id, &load.route.shared, migration.to, migration.id).await?;
+        self.jobs.pools.lend(vm, &load.route.shared, migration.to, migration.id).await?;
         let volumes = self.send_disks(job, vm, &load, stage, outgoing).await?;
         self.send_output(vm.id, outgoing).await?;
         if stage == Stage::Open {
-            let shared =
-                volumes.keys().filter(|path| self.jobs.pools.is_in(&load.route.shared, path)).cloned().collect();
+            let stays = |path: &&PathBuf| {
+                self.jobs.pools.shared_with(path).is_some_and(|pool| load.route.shared.contains(pool))
+            };
+            let shared = volumes.keys().filter(stays).cloned().collect();
             let outbound = Outbound {
                 shared,
                 volumes,
@@ -219,7 +221,7 @@ impl Migrator {
             (Mode::Live, _) => Some(Stage::Open),
             // A point carries the data.
             _ if note.goes_by_point() => Some(Stage::Closed),
-            // All is on Ceph.
+            // All is in shared pools.
             (Mode::Restart, MigrationPhase::Copying) if load.route.shared.len() == load.route.pools.len() => None,
             // A snapshot goes ahead, so that the guest is off only for what it writes afterwards.
             (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(job, migration, 1).await {

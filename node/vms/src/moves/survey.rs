@@ -17,7 +17,7 @@ use waifud_common::causes::chain;
 use waifud_control::ports::{Judgement, Survey};
 use waifud_hypervisor::{HostFacts, libvirt::probe_xml};
 use waifud_model::{
-    failover::{is_on_ceph, is_shared},
+    failover::{is_shareable, is_shared},
     migration::{Migration, Mode},
     name::{PoolName, SnapshotName},
     node::Node,
@@ -80,8 +80,8 @@ impl Load {
             });
         }
         (self.leaves_snapshots && !migration.without_snapshots).then(|| {
-            let uses_ceph = pools.iter().any(|(from, to)| is_on_ceph(here, from) || is_on_ceph(there, to));
-            let between = if uses_ceph { "to or from a pool on Ceph" } else { "between a directory and ZFS" };
+            let uses_shared = pools.iter().any(|(from, to)| is_shareable(here, from) || is_shareable(there, to));
+            let between = if uses_shared { "to or from a pool on Ceph or NFS" } else { "between a directory and ZFS" };
             let remedy = format!(
                 "choose a pool of the same kind with --pool, or leave them behind: waifuctl migrate {name} --to {to} --without-snapshots"
             );
@@ -127,7 +127,7 @@ impl Migrator {
         let shared: BTreeSet<_> = pools.iter().filter(is_common).map(|(pool, _)| pool.clone()).collect();
         // A pool that the target lacks is another obstacle.
         let keeps_kind = |(pool, kind): (_, &Option<PoolKind>)| {
-            let is_alike = |there: &PoolRecord| Some(there.kind) == *kind && there.kind != PoolKind::Rbd;
+            let is_alike = |there: &PoolRecord| Some(there.kind) == *kind && !there.kind.is_shareable();
             shared.contains(pool) || (kind.is_some() && target.pools.get(&pools[pool]).is_none_or(is_alike))
         };
         let is_whole = payload.kinds.iter().all(keeps_kind) && !(migration.without_snapshots && payload.snapshots > 0);

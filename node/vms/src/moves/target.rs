@@ -129,15 +129,15 @@ impl Migrator {
             )));
         }
         if all.iter().any(|disk| !disk.is_kept && self.jobs.pools.is_shared(&disk.pool)) {
-            let why = "still has its images on Ceph from the last move or failover. Try again in a minute; if this lasts, \
+            let why = "still has its shared disks from the last move or failover. Try again in a minute; if this lasts, \
                        see waifuctl doctor";
             return Ok(Some(why.to_owned()));
         }
         // A domain is cleared away too if it is off, and has no disks of its own. A node keeps one if it was put back to an older state.
-        let is_on_ceph =
+        let is_all_shared =
             record.is_some_and(|record| record.spec.disks().all(|(pool, _)| self.jobs.pools.is_shared(pool)));
         let has_domain =
-            self.jobs.hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active() || !is_on_ceph);
+            self.jobs.hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active() || !is_all_shared);
         let disks = Vec::from_iter(all.iter().map(DiskFile::name)).join(", ");
         let wait = "Just after a failover, try again in a moment";
         Ok(match (all.is_empty(), has_domain) {

@@ -49,7 +49,7 @@ pub trait DiskJobs: Send + Sync + Debug {
     /// Does what [`Step::Fence`](super::Step::Fence) says. The guest is off.
     async fn fence(&self, vm: &Vm) -> Result<(), DiskJobError>;
 
-    /// Registers the guest's clients of Ceph, if it has any. It must not be resumed before this has succeeded.
+    /// Registers the guest with its shared pools, if it has any. It must not be resumed before this has succeeded.
     async fn register(&self, vm: VmId) -> Result<(), DiskJobError>;
 
     /// Does what [`Step::HandOver`](super::Step::HandOver) says. The guest is off.

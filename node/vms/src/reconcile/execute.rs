@@ -9,7 +9,9 @@ use super::{
     step_error::StepError,
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
-use waifud_hypervisor::{Adjustment, Cause, Drive, ExtraDisk, Hypervisor, HypervisorError, StartMode, devices};
+use waifud_hypervisor::{
+    Adjustment, Cause, DomainState, Drive, ExtraDisk, Hypervisor, HypervisorError, PauseReason, StartMode, devices,
+};
 use waifud_model::{
     hardware::DataDisk,
     host::DeviceSource,
@@ -21,7 +23,7 @@ use waifud_model::{
 use waifud_net::GuestNetwork;
 use waifud_storage::{
     images::ImageStore,
-    volumes::{DataVolume, Disks, NewDisk, Volumes, Which, is_on_ceph},
+    volumes::{DataVolume, Disks, NewDisk, Volumes, Which},
 };
 
 /// How often and at which intervals a start looks whether the guest that a restored VM replaces is off.
@@ -65,9 +67,10 @@ impl Executor {
         // For a running guest, the definition's paths take precedence: those are the files that it has open.
         named.roots.extend(defined);
         named.data.extend(data);
-        let has_root_on_ceph =
-            desired.and_then(|desired| roots.get(&desired.vm.disk_life)).is_some_and(|root| is_on_ceph(root));
+        let has_failed =
+            domain.as_ref().is_some_and(|domain| domain.state == DomainState::Paused(PauseReason::DiskError));
         let mut seen = Observed { domain, roots: roots.into_keys().collect(), disks, named, ..Observed::default() };
+        seen.has_dropped_locks = has_failed && self.volumes.has_dropped_locks(id).await;
         match (desired, &seen.domain) {
             (Some(DesiredVm { vm, image, cd, devices, .. }), _) => {
                 if !vm.spec.hardware.devices.is_empty() {
@@ -80,7 +83,7 @@ impl Executor {
                 let stands_on_nothing =
                     vm.spec.image.is_none() || image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
                 let stored = image.as_ref().map_or(vm.spec.image.version, |image| image.image());
-                seen.image = stands_on_nothing || has_root_on_ceph || self.images.present(stored).await;
+                seen.image = stands_on_nothing || self.images.present(stored).await || self.has_shared_root(vm).await?;
                 if let Some(cd) = cd
                     && self.images.present(cd.image()).await
                 {
@@ -198,7 +201,7 @@ impl Executor {
                     }
                 }
                 let mode =
-                    if seen.is_on_ceph || vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
+                    if seen.has_shared || vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
                 self.network.enforce_rules(vm.ip).await?;
                 self.hypervisor.start(id, vm.generation, mode).await?;
                 // Broadcasts to the guest are stopped at its port, which exists only now.
@@ -263,12 +266,15 @@ impl Executor {
         Ok(())
     }
 
+    /// Such a disk needs no file of this node, and a failover must not wait for one.
+    async fn has_shared_root(&self, vm: &Vm) -> Result<bool, StepError> {
+        Ok(!vm.spec.hardware.pool.is_default()
+            && self.volumes.find(vm.id, vm.disk_life).await?.is_some_and(|root| root.is_shared()))
+    }
+
     async fn ensure_root(&self, desired: &DesiredVm) -> Result<(), StepError> {
         let vm = &desired.vm;
-        // A disk on Ceph needs no file of this node, and a failover must not wait for one.
-        let is_on_ceph = !vm.spec.hardware.pool.is_default()
-            && self.volumes.find(vm.id, vm.disk_life).await?.is_some_and(|root| root.remote.is_some());
-        let base = if is_on_ceph { None } else { self.base(desired).await? };
+        let base = if self.has_shared_root(vm).await? { None } else { self.base(desired).await? };
         let base = base.as_ref().map(|(path, format)| (path.as_path(), *format));
         self.volumes
             .ensure(vm.id, vm.disk_life, base, vm.spec.disk, &NewDisk::of(vm, &Which::Root(vm.disk_life)))

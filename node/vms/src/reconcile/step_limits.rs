@@ -37,7 +37,7 @@ impl StepLimits {
         let must_run = vm.is_some_and(|vm| vm.phase == Phase::Live && vm.desired != Desired::Stopped);
         match step {
             Step::Suspend | Step::Shutdown | Step::ForceStop => &self.relief,
-            // A guest on Ceph starts paused, and must not stay so while other VMs' disks are made.
+            // A guest in a shared pool starts paused, and must not stay so while other VMs' disks are made.
             Step::Resume => &self.relief,
             _ if !must_run => &self.relief,
             // If the guest is on, this step only records the generation.

@@ -183,10 +183,10 @@ impl Task {
         {
             self.send(id);
         }
-        let claim::Claimed { obstacle, user_disks, is_on_ceph } = self.claim(desired).await;
+        let claim::Claimed { obstacle, user_disks, has_shared } = self.claim(desired).await;
         let has_kvm = *self.shared.executor.domain_defaults.accel.borrow() == Accel::Kvm;
         let seen = match self.in_time(self.shared.executor.observe(self.id, desired)).await {
-            Ok(seen) => Observed { obstacle, user_disks, is_on_ceph, has_kvm, ..seen },
+            Ok(seen) => Observed { obstacle, user_disks, has_shared, has_kvm, ..seen },
             Err(error) => return self.failed(None, &error, desired),
         };
         match desired {
@@ -279,6 +279,10 @@ impl Task {
         }
         match step {
             Step::ReportShutDown => self.report(desired, EventKind::Stopped, None, true),
+            Step::ReportLostLocks => {
+                let why = "its guest is ended, because the NFS server has dropped its locks while it could not hear this host";
+                shared.executor.jobs.report(self.id, why.to_owned());
+            }
             Step::ReportNotStarted => self.not_started(desired),
             Step::ConfirmGone => {
                 let generation = desired.map_or(Generation::FIRST, |desired| desired.vm.generation);

@@ -269,6 +269,7 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
     let candidate = |node: &waifud_model::node::Node| Candidate {
         has_libvirt: true,
         lacks_kvm: false,
+        is_at_risk: false,
         refusal: None,
         misfit: None,
         id: node.id,

@@ -68,16 +68,22 @@ pub enum Product {
     Backups,
     /// With VMs on Ceph, whose nodes are lost or emptied.
     Failovers,
+    /// With a VM on NFS, whose host or server is lost.
+    Shares,
     /// With one VM that fails over to its replica by itself.
     Leases,
     /// VMs under a safety rule, whose lost replicas are replaced.
     Healing,
     /// With two VMs that take turns with a disk of their host.
     Devices,
+    /// With a pool of the cluster that is added, used and deleted.
+    Pools,
     /// With hosts that reboot in turn, and then shut down together.
     Power,
     /// With schedules in clock time, across both changes of summer time; and a VM that expires.
     Schedules,
+    /// With an app that is updated.
+    Apps,
     /// With only the pools of a VM and of its replica.
     Rounds,
 }

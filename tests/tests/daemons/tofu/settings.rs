@@ -30,6 +30,12 @@ resource "waifud_device" "it" {
   node = "n1"
   dir  = "SHARED"
 }
+resource "waifud_pool" "it" {
+  name    = "big"
+  dir     = "/var/lib/waifud/"
+  nodes   = ["n1"]
+  reserve = "1024M"
+}
 resource "waifud_safety_rule" "it" {
   labels   = { env = "prod" }
   replica  = "60s"

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use std::collections::BTreeSet;
 use waifud_tests::{
     cluster::wait,
-    lab::{BackupTargets, Process, Registry, WEBHOOK, eventually},
+    lab::{BackupTargets, Process, Registry, WEBHOOK, apps_image, eventually},
 };
 
 const WITNESS: usize = 3;
@@ -123,7 +123,9 @@ async fn database_keeps_its_rows_through_every_operation() -> Result<()> {
     client.check(&site, "1", ALL)?;
 
     Registry::push(site.machine(), "shop", "2")?;
-    site.run("waifuctl compose update -n shop --yes --timeout 15m")?;
+    let newer = add_system(&site, "32k")?;
+    site.run("waifuctl compose update -n shop --system --yes --timeout 15m")?;
+    assert_eq!(system(&site)?, newer);
     client.check(&site, "2", ALL)?;
 
     bad_update_goes_back_without_the_registry(&mut site, &mut client, &alerts)?;
@@ -145,11 +147,24 @@ fn snapshots(site: &Site) -> Result<BTreeSet<String>> {
     Ok(site.quietly("waifuctl snapshot list shop -o name")?.lines().map(str::to_owned).collect())
 }
 
+fn system(site: &Site) -> Result<String> {
+    site.quietly("waifuctl show shop -o json | jq --exit-status --raw-output .template.version")
+}
+
+/// Adds a version of the template that differs only in the size of its clusters, and returns it.
+fn add_system(site: &Site, cluster_size: &str) -> Result<String> {
+    site.run(&format!(
+        "qemu-img convert -O qcow2 -o cluster_size={cluster_size} {} newer.qcow2
+         waifuctl template add apps --file newer.qcow2 -o json | jq --exit-status --raw-output .version",
+        apps_image()?.display()
+    ))
+}
+
 /// Begins an update, and returns when it has taken its snapshot.
-fn begin_update(site: &Site, version: &str, timeout: &str) -> Result<Process> {
+fn begin_update(site: &Site, version: &str, options: &str) -> Result<Process> {
     Registry::push(site.machine(), "shop", version)?;
     let before = snapshots(site)?;
-    let mut update = site.spawn(&format!("exec waifuctl compose update -n shop --yes --timeout {timeout}"))?;
+    let mut update = site.spawn(&format!("exec waifuctl compose update -n shop --yes {options}"))?;
     let has_snapshot = || snapshots(site).is_ok_and(|now| !now.is_subset(&before));
     eventually("the update's snapshot", SLOWLY, || (!update.is_running() || has_snapshot()).then_some(()))?;
     ensure!(update.is_running(), "{}", update.log());
@@ -157,14 +172,17 @@ fn begin_update(site: &Site, version: &str, timeout: &str) -> Result<Process> {
 }
 
 fn bad_update_goes_back_without_the_registry(site: &mut Site, client: &mut Client, alerts: &Process) -> Result<()> {
-    let mut update = begin_update(site, "bad", "3m")?;
+    let old_system = system(site)?;
+    assert_ne!(add_system(site, "16k")?, old_system);
+    let mut update = begin_update(site, "bad", "--system --timeout 3m")?;
     site.registry = None;
     let before = snapshots(site)?;
     ensure!(!update.wait(SLOWLY)?.success(), "{}", update.log());
     client.check(site, "2", ALL)?;
+    assert_eq!(system(site)?, old_system);
 
-    let discarded = snapshots(site)?.into_iter().find(|name| !before.contains(name)).context("no new snapshot")?;
-    ensure!(update.log().contains(&discarded), "{}", update.log());
+    let is_named = |name: &String| !before.contains(name) && update.log().contains(name);
+    let discarded = snapshots(site)?.into_iter().find(is_named).with_context(|| update.log())?;
     eventually("the alert", SLOWLY, || alerts.log().contains(&discarded).then_some(()))
         .with_context(|| alerts.log())?;
     site.run(&format!("waifuctl copy shop@{discarded} discarded --no-start; waifuctl start discarded"))?;
@@ -178,7 +196,7 @@ fn bad_update_goes_back_without_the_registry(site: &mut Site, client: &mut Clien
 /// Returns a row from before the update.
 fn update_outlasts_the_daemon(site: &mut Site, client: &mut Client) -> Result<u64> {
     let (before, _) = client.writes()?;
-    let _update = begin_update(site, "3", "15m")?;
+    let _update = begin_update(site, "3", "--timeout 15m")?;
     site.registry = None;
     // The snapshot's record comes first. Without the update's record, the old stack would be a correct end too.
     site.prints("curl --silent --unix-socket ${WAIFU_HOST#unix:} http://n1/api/v1/vms/shop/app", "\"trying\"")?;

@@ -33,9 +33,9 @@ async fn first_app_has_its_template_built() -> Result<()> {
     assert!(tasks.contains("Packing the image"), "{tasks}");
     assert_eq!(site.page("http://192.0.2.1/")?, "page");
     assert_eq!(site.run("waifuctl list -o name")?, "web");
-    let template = site.run("waifuctl template show apps -o json")?;
+    let template = site.run("waifuctl template list -o json")?;
     assert!(template.contains("catalog:apps"), "{template}");
     site.run("waifuctl template add apps; waifuctl template refresh apps")?;
-    assert_eq!(site.run("waifuctl template show apps -o json | jq '.versions | length'")?, "1");
+    assert_eq!(site.run("waifuctl template show apps -o json | jq length")?, "1");
     site.run("waifuctl delete web --now --yes").map(drop)
 }

@@ -3,10 +3,10 @@
 use super::{ON_CEPH, ceph, on, shows, with_ceph};
 use crate::{
     guest::Guest,
-    moves::run,
     support::{ctl, print_measurement, refused, tiny, until},
+    writer::Writer,
 };
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
 use std::time::Instant;
 use waifud_model::observed::VmState;
@@ -15,70 +15,11 @@ use waifud_tests::{
     lab::program,
 };
 
-/// The number of blocks that each guest has for itself.
-const REGION: u64 = 20_000;
-
 async fn automatic() -> Result<(Cluster, Guest)> {
     let cluster = with_ceph(3).await?;
     on(&cluster, "node cordon n1")?;
     let web = tiny(&cluster, "web", "n2", &[&ON_CEPH[..], &["--failover", "automatic"]].concat()).await?;
     Ok((cluster, web))
-}
-
-struct Writer {
-    guest: Guest,
-    first: u64,
-}
-
-impl Writer {
-    /// Lets the guest write one block after the other to both disks, and print the number of each when it is flushed.
-    async fn start(cluster: &Cluster, guest: &Guest, region: u64) -> Result<Self> {
-        let first = 200_000 + region * REGION;
-        let write =
-            "for d in a b; do echo $n | dd bs=512 seek=$n conv=notrunc,sync,fsync of=/dev/vd$d 2>&- || exit; done";
-        let script = format!("n={first}; while sleep 1; do {write}; echo ACK $n. > /dev/console; n=$((n+1)); done");
-        run(cluster, guest, &format!("(setsid sh -c '{script}' &)"))?;
-        let writer = Self { guest: guest.clone(), first };
-        writer.goes_on(cluster).await.map(|()| writer)
-    }
-
-    fn acknowledged(&self, cluster: &Cluster) -> u64 {
-        let serial = self.guest.serial(cluster);
-        let numbers = serial.split("ACK ").filter_map(|rest| rest.split_once('.')?.0.parse::<u64>().ok());
-        numbers
-            .filter(|number| (self.first..self.first + REGION).contains(number))
-            .max()
-            .map_or(0, |last| last + 1 - self.first)
-    }
-
-    async fn goes_on(&self, cluster: &Cluster) -> Result<()> {
-        let before = self.acknowledged(cluster);
-        wait("writes", async || (self.acknowledged(cluster) > before + 2).then_some(())).await
-    }
-
-    /// How many of its blocks each disk has, as another guest reads them.
-    fn stored(&self, cluster: &Cluster, reader: &Guest) -> Result<Vec<u64>> {
-        let read =
-            format!("dd bs=512 skip={} count=2000 iflag=direct if=/dev/vd$d 2>&- | tr -d '\\0' | wc -l", self.first);
-        run(cluster, reader, &format!("for d in a b; do {read}; done"))?
-            .lines()
-            .map(|line| Ok(line.trim().parse()?))
-            .collect()
-    }
-
-    /// Waits for the VM on another node. Returns its new guest, and what that finds.
-    async fn is_replaced(&self, cluster: &Cluster) -> Result<(Guest, Vec<u64>)> {
-        let moved = || Guest::named(cluster, "web").ok().filter(|new| new.owner != self.guest.owner);
-        let new = wait("the failover", async || moved()).await?;
-        new.serves(cluster).await?;
-        let (stored, acknowledged) = (self.stored(cluster, &new)?, self.acknowledged(cluster));
-        ensure!(stored.iter().all(|blocks| *blocks >= acknowledged), "{acknowledged} were acknowledged: {stored:?}");
-        Ok((new, stored))
-    }
-
-    async fn ends(&self, cluster: &Cluster) -> Result<()> {
-        wait("the old guest to end", async || self.guest.process(cluster).is_none().then_some(())).await
-    }
 }
 
 fn cut(cluster: &Cluster, node: usize, from: &[usize]) -> Result<()> {
@@ -123,7 +64,7 @@ async fn loses_power_and_returns_with_its_old_state(cluster: &mut Cluster, web: 
     writer.is_replaced(cluster).await?;
     cut(cluster, 2, &[1, 3])?;
     cluster.boot(2)?;
-    shows(cluster, 2, "show web", "has taken its disks on Ceph over").await?;
+    shows(cluster, 2, "show web", "has taken its shared disks over").await?;
     assert!(web.process(cluster).is_none() && web.virsh(cluster, &["start", &web.id]).is_err());
     cluster.lab().wire().heal()?;
     wait("n2 to clear up", async || web.virsh(cluster, &["domstate", &web.id]).is_err().then_some(())).await?;
@@ -137,7 +78,7 @@ async fn is_cut_off_from_both(cluster: &Cluster, web: &Guest) -> Result<Guest> {
     let client =
         ceph(cluster).run(&format!("rados -p vms listomapkeys waifud-{} | grep ^client | cut -d' ' -f4", web.id))?;
     cut(cluster, web.owner, &[1, 2, 4])?;
-    let writer = Writer { guest: web.clone(), first: 0 };
+    let writer = Writer::idle(web);
     let (new, _) = writer.is_replaced(cluster).await?;
     assert!(web.process(cluster).is_some() && web.page(cluster).is_none());
     let blocked = ceph(cluster).run("ceph osd blocklist ls")?;

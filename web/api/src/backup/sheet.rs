@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 use utoipa::ToSchema;
+use waifud_common::nfs;
 use waifud_common::text::unix_lines;
 use waifud_model::backup::Access;
 
@@ -28,7 +29,7 @@ const HEAD: &str = "\
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoverySheet {
-    /// An absolute path, `s3:https://HOST/BUCKET[/PREFIX]` or `rest:https://HOST[:PORT]/PATH`.
+    /// An absolute path, `nfs:SERVER:/PATH`, `s3:https://HOST/BUCKET[/PREFIX]` or `rest:https://HOST[:PORT]/PATH`.
     pub location: String,
     /// The password of the repository.
     #[serde(default)]
@@ -97,7 +98,9 @@ impl RecoverySheet {
         let line = |(name, value): (&str, Option<&String>)| {
             Some(format!("export {name}='{}'\n", value?.replace('\'', r"'\''")))
         };
-        HEAD.to_owned() + &variables.into_iter().filter_map(line).collect::<String>()
+        let mount = format!("#   First mount the share, and give restic its directory {} with -r.\n", nfs::BACKUPS);
+        let mount = if self.location.starts_with(nfs::LOCATION) { mount.as_str() } else { "" };
+        HEAD.to_owned() + mount + &variables.into_iter().filter_map(line).collect::<String>()
     }
 }
 

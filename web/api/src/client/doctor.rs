@@ -13,6 +13,11 @@ impl Client {
         self.get(paths::node(paths::NODE_DOCTOR, name)).await
     }
 
+    /// The drives and arrays of all hosts that answer.
+    pub async fn drives(&self) -> Result<Answer<Vec<crate::drive::Drive>>, ClientError> {
+        self.get(paths::DRIVES.to_owned()).await
+    }
+
     /// Acknowledges the present warnings of a node's check, or with `false` lets them count again.
     pub async fn acknowledge(&self, node: &NodeName, check: &str, is_known: bool) -> Result<Answer<()>, ClientError> {
         let path = paths::on_node(paths::NODE_ACKNOWLEDGED, node, check);

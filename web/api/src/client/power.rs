@@ -1,9 +1,9 @@
-//! The calls that reboot hosts and shut them down.
+//! The calls that update hosts, reboot them and shut them down.
 
 use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{
     paths,
-    power::{HostPower, Reboot, RebootQuery, Shutdown, ShutdownQuery},
+    power::{HostPower, Reboot, RebootQuery, Shutdown, ShutdownQuery, UpdateQuery},
 };
 use reqwest::Method;
 use waifud_model::name::NodeName;
@@ -19,7 +19,12 @@ impl Client {
         self.post(paths::queried(paths::CLUSTER_REBOOT, wanted), Body::Empty, &IdempotencyKey::random()).await
     }
 
-    /// The last reboot.
+    /// Begins to update hosts in turn, or only plans that.
+    pub async fn update_cluster(&self, wanted: &UpdateQuery) -> Result<Answer<Reboot>, ClientError> {
+        self.post(paths::queried(paths::CLUSTER_UPDATE, wanted), Body::Empty, &IdempotencyKey::random()).await
+    }
+
+    /// The last reboot or update.
     pub async fn cluster_reboot(&self) -> Result<Answer<Reboot>, ClientError> {
         self.get(paths::CLUSTER_REBOOT.to_owned()).await
     }

@@ -37,7 +37,7 @@ impl Client {
         self.get(paths::SAFETY).await
     }
 
-    /// Starts a VM from its replica or from Ceph, or only plans that.
+    /// Starts a VM from its replica or from a shared pool, or only plans that.
     pub async fn fail_over(&self, name: &VmName, wanted: FailoverQuery) -> Result<Answer<FailoverPlan>, ClientError> {
         self.post_job(paths::queried(&paths::vm(paths::VM_FAILOVER, name), &wanted)).await
     }

@@ -14,7 +14,7 @@ pub struct BackupTargetSpec {
     /// Its name.
     #[schema(value_type = String)]
     pub name: TargetName,
-    /// A directory that every node has, `s3:https://HOST/BUCKET[/PREFIX]` or `rest:https://HOST[:PORT]/PATH`.
+    /// A directory that every node has, `nfs:SERVER:/PATH`, `s3:https://HOST/BUCKET[/PREFIX]` or `rest:https://HOST[:PORT]/PATH`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
     /// The password of the repository. Without this, a new one gets a random password.

@@ -16,7 +16,7 @@ pub struct SafetyRuleSpec {
     /// It is for all VMs, also later ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub all: Option<bool>,
-    /// They get a replica, with this time between two rounds: `10s` to `1d`. VMs on Ceph need none.
+    /// They get a replica, with this time between two rounds: `10s` to `1d`. VMs on Ceph or NFS need none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<String>,
     /// With `automatic`, another node starts them when theirs is lost.

@@ -66,7 +66,7 @@ pub struct VmStatus {
     /// The copy of its disks on another node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<Replica>,
-    /// Present if its failover is automatic, unless it is on Ceph.
+    /// Present if its failover is automatic, unless it is on Ceph or NFS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
     /// Present if a safety rule has given it a value or cannot, or a person has switched one off.

@@ -98,7 +98,7 @@ impl Loss {
 
     fn add_left(&mut self, vm: &Vm, node: &Node, outlook: Option<&Outlook>) {
         let name = &vm.name;
-        let unprotected = why_unprotected(vm).filter(|_| !vm.spec.is_on_ceph(&node.pools));
+        let unprotected = why_unprotected(vm).filter(|_| !vm.spec.is_all_shared(&node.pools));
         match (outlook, unprotected) {
             (Some(Outlook::StillRuns(why)), _) => self.notes.push(format!("{name} is not taken over: {why}.")),
             (Some(Outlook::Down { why, remedy }), _) => self.add_down(vm, why, remedy.as_deref()),

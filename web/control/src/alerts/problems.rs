@@ -1,5 +1,7 @@
 //! Finds the problems that this node judges. The conditions and their delays are those of `alerts.yml`.
 
+mod host;
+
 use super::{
     losses::{self, Sources},
     watch::{Found, NO_QUORUM, NODE_DOWN, Problem},
@@ -8,7 +10,7 @@ use crate::{
     Control,
     error::ControlError,
     failover::replica::silenced,
-    ports::{Diagnosis, DiskSpace, Observed, Outlook},
+    ports::{Diagnosis, Observed, Outlook},
     safety::shortfall::Situation,
     view::{self, quorum_status},
 };
@@ -21,7 +23,6 @@ use waifud_api::{
     app::AppState,
     backup::{BackupStatus, BootTest},
     problem::ProblemCode,
-    time::Time,
 };
 use waifud_consensus::{Role, Status};
 use waifud_model::{
@@ -33,7 +34,6 @@ use waifud_model::{
     observed::VmState,
     scope::Scope,
     size::ByteSize,
-    storage::PoolHealth,
     time::Timestamp,
     vm::{Desired, Phase, Vm},
 };
@@ -88,7 +88,7 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     let has_quorum = quorum_status::of(&status, &observed, now).quorum;
     let leads = has_quorum && status.role == Role::Leader;
     let is_off = |node: NodeId| node != me && open.contains_key(&Alert::off(node, now).key());
-    let overdue = reboot.and_then(|reboot| reboot.overdue(now));
+    let overdue = reboot.as_ref().and_then(|reboot| reboot.overdue(now));
     let is_meant =
         |node: &&Node| ((node.cordoned && !node.is_witness()) || is_off(node.id)) && Some(node.id) != overdue;
     let quiet = may_be_off(control, nodes.iter().filter(is_meant).map(|node| node.id).collect()).await?;
@@ -112,6 +112,10 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     }
     if leads {
         all.cluster(&status, open).await?;
+        let why = reboot.filter(|reboot| reboot.update.is_some()).and_then(|update| update.stopped);
+        let body = format!("Why: {}\n\nwaifuctl cluster status says how to go on.", why.as_deref().unwrap_or_default());
+        let condition = AlertCondition { kind: "update_stopped", judge: Judge::Leader, part: "", minutes: 0 };
+        all.note(condition, Some(why.is_some()), "the update of the hosts has stopped".to_owned(), &body);
         all.backup(Judge::Leader, "the cluster's state", backups.iter().find(|status| status.vm.is_none()));
     }
     if speaks && !has_quorum {
@@ -119,6 +123,7 @@ pub(super) async fn examine(control: &Control, open: &BTreeMap<String, Alert>) -
     }
     if speaks {
         all.host(&own);
+        all.drives(&own, open);
         let backups: BTreeMap<_, _> = backups.iter().map(|status| (status.vm.as_ref(), status)).collect();
         own.iter().for_each(|vm| all.vm(vm, backups.get(&Some(&vm.name)).copied(), open));
         let situation = Situation::read(control).await?;
@@ -184,7 +189,7 @@ impl Examination<'_> {
         let vms = self.control.consensus.read(move |view| view.vms_on(id)).await?;
         let vms: Vec<_> = vms.iter().filter(|vm| vm.phase == Phase::Live).collect();
         let has_copy = |vm: &Vm| crate::view::replica(vm, &self.observed).is_some_and(|replica| replica.at.is_some());
-        let can_move = |vm: &&Vm| has_copy(vm) || vm.spec.is_on_ceph(&node.pools);
+        let can_move = |vm: &&Vm| has_copy(vm) || vm.spec.is_all_shared(&node.pools);
         let is_manual = |vm: &Vm| vm.spec.failover.is_manual() || vm.desired == Desired::Stopped;
         let reboot = if self.overdue == Some(id) { "It has not returned from waifuctl cluster reboot. " } else { "" };
         Ok((format!("{reboot}{}", losses::load(node, &vms)), vms.iter().copied().filter(can_move).any(is_manual)))
@@ -292,33 +297,6 @@ impl Examination<'_> {
         Ok(())
     }
 
-    fn host(&mut self, own: &[Vm]) {
-        let control = self.control;
-        let readings = self.control.doctor.readings();
-        let me = Judge::Node(control.node);
-        let name = &control.name;
-        for DiskSpace { directory, free, size } in &readings.disks {
-            let body = format!("{free} of {size} are free. When it is full, guests that write are paused.");
-            let subject = format!("{directory} on {name} is almost full");
-            let condition = AlertCondition { kind: "disk_full", judge: me, part: directory, minutes: 10 };
-            self.note(condition, Some(is_tight(*free, *size)), subject, &body);
-        }
-        for (pool, reading) in control.observer.pools(control.node) {
-            let subject = format!("pool {pool} on {name} is {}", reading.health);
-            let condition = AlertCondition { kind: "pool_unhealthy", judge: me, part: pool.as_str(), minutes: 5 };
-            self.note_for_doctor(condition, reading.health != PoolHealth::Ok, subject, pool.as_str());
-        }
-        for (certificate, at) in readings.certificates {
-            let subject = format!("a certificate ({certificate}) of {name} expires at {}", Time(at));
-            let condition = AlertCondition { kind: "certificate", judge: me, part: certificate, minutes: 60 };
-            self.note_for_doctor(condition, at.since(self.now) < CERTIFICATE_LEFT, subject, "certificates");
-        }
-        let is_unknown = own.iter().any(|vm| view::vm_status(vm, &self.observed).state == VmState::Unknown);
-        let subject = format!("libvirt on {name} does not answer");
-        let condition = AlertCondition { kind: "vms_unknown", judge: me, part: "", minutes: 10 };
-        self.note_for_doctor(condition, is_unknown, subject, "libvirt");
-    }
-
     fn vm(&mut self, vm: &Vm, backups: Option<&BackupStatus>, open: &BTreeMap<String, Alert>) {
         let owner = Judge::OwnerOf(vm.id);
         let name = &vm.name;
@@ -326,7 +304,8 @@ impl Examination<'_> {
         let details = self.control.reconciler.details(vm.id).unwrap_or_default();
         let error = details.last_error.map(|error| error.message);
         let why = error.clone().or(details.held).or(details.doing).unwrap_or_else(|| format!("It is {}.", seen.state));
-        let is_down = (seen.state != VmState::Unknown).then(|| view::is_down(vm, seen.state));
+        let is_down =
+            (seen.state != VmState::Unknown && !self.waits_for_server(vm)).then(|| view::is_down(vm, seen.state));
         let condition = AlertCondition { kind: "vm_down", judge: owner, part: "", minutes: 10 };
         self.note(condition, is_down, format!("VM {name} should run and does not"), &why);
         let subject = format!("a merge, a move or a scheduled snapshot of VM {name} keeps failing");

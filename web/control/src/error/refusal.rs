@@ -114,7 +114,7 @@ pub fn for_migration(Vm { name: vm, spec, .. }: &Vm, node: &NodeName, why: &Node
             )
         }
         NodeRejection::Pool(_) if !spec.failover.is_manual() => {
-            format!("keep {vm} on Ceph, or first: waifuctl set {vm} --failover manual")
+            format!("keep {vm} on Ceph or NFS, or first: waifuctl set {vm} --failover manual")
         }
         NodeRejection::Pool(_) if spec.disks().all(|(pool, _)| pool.is_default()) => {
             format!("mend that on {node}, or choose another node")

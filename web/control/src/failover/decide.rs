@@ -1,4 +1,4 @@
-//! Decides whether this node takes a VM over now, on Ceph or with its replica, or why the VM stays down. Pure.
+//! Decides whether this node takes a VM over now, in shared pools or with its replica, or why the VM stays down. Pure.
 //!
 //! Some facts are slow to get, so [`decide`] asks for one at a time, and is called again with the answer. A failover to a replica
 //! depends on the VM's [lease](waifud_model::lease), and not on gossip.
@@ -13,7 +13,7 @@ use super::{
 use crate::{
     error::ControlError,
     placement::candidates::unhealthy_pool,
-    ports::{CephStatus, GivenLease, Judgement, Observed, PoolReadings},
+    ports::{FenceStatus, GivenLease, Judgement, Observed, PoolReadings},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,7 @@ use waifud_model::{
     vm::{Desired, Phase, Vm},
 };
 
-/// After this time without Ceph and without a leader, a node cuts its own guests off the network. The fence stops only their
+/// After this time without its pool and without a leader, a node cuts its own guests off the network. The fence stops only their
 /// writes, and an idle guest would go on answering at the address of the new one.
 pub const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 /// After this time of silence, the others take its VMs. Ceph forgets a client after the same time, so earlier would be useless.
@@ -112,21 +112,21 @@ pub(super) struct Situation<'a> {
     /// This node's name.
     pub(super) name: &'a NodeName,
     pub(super) now: Timestamp,
-    /// Whether the VM has no replica, and all its disks on Ceph.
-    pub(super) is_on_ceph: bool,
+    /// Whether the VM has no replica, and all its disks in shared pools.
+    pub(super) is_all_shared: bool,
 }
 
 /// The answers to the earlier [`Action`]s for one VM. Each is none until [`decide`] has asked for it.
 #[derive(Default)]
 pub(super) struct Probed {
     pub(super) chosen: Option<Chosen>,
-    pub(super) ceph: Option<CephStatus>,
+    pub(super) pools: Option<FenceStatus>,
     pub(super) replica: Option<ReplicaStatus>,
     pub(super) host: Option<HostStatus>,
     pub(super) libvirt: Option<Judged>,
 }
 
-/// The result of placement for a VM on Ceph.
+/// The result of placement for a VM in shared pools.
 pub(super) struct Chosen {
     pub(super) node: Result<NodeId, PlacementError>,
     /// Whether this node was the leader then.
@@ -153,9 +153,9 @@ pub(super) enum Action {
     Nothing,
     /// Runs placement, which may ask the libvirt of other nodes.
     ChooseNode,
-    /// This starts several programs.
-    AskCeph,
-    FailOverOnCeph(CephStatus),
+    /// This starts several programs for Ceph, and may take the old guest's locks on NFS, so all other checks come first.
+    AskPools,
+    FailOverShared(FenceStatus),
     /// With `seize`, the lease is no longer renewed or given back.
     ReadReplica {
         seize: bool,
@@ -171,8 +171,8 @@ pub(super) fn decide(vm: &Vm, situation: &Situation<'_>, probed: &Probed) -> Res
         Ok(Action::Nothing)
     } else if vm.moves.replica.is_some() {
         with_replica(vm, situation, probed)
-    } else if situation.is_on_ceph {
-        on_ceph(vm, situation.silences.me, probed)
+    } else if situation.is_all_shared {
+        in_shared(vm, situation.silences.me, probed)
     } else {
         Ok(Action::Nothing)
     }
@@ -229,7 +229,7 @@ fn with_replica(vm: &Vm, situation: &Situation<'_>, probed: &Probed) -> Result<A
     }))
 }
 
-fn on_ceph(vm: &Vm, me: NodeId, probed: &Probed) -> Result<Action, ControlError> {
+fn in_shared(vm: &Vm, me: NodeId, probed: &Probed) -> Result<Action, ControlError> {
     let Some(chosen) = &probed.chosen else { return Ok(Action::ChooseNode) };
     match &chosen.node {
         Ok(node) if *node == me => {}
@@ -237,29 +237,30 @@ fn on_ceph(vm: &Vm, me: NodeId, probed: &Probed) -> Result<Action, ControlError>
         Err(refusal) if chosen.is_leader => return Err(ControlError::Refused(refusal.clone())),
         _ => return Ok(Action::Nothing),
     }
-    let Some(ceph) = &probed.ceph else { return Ok(Action::AskCeph) };
-    check_whole(vm, ceph)?;
+    let Some(found) = &probed.pools else { return Ok(Action::AskPools) };
+    check_whole(vm, found)?;
     // Only the daemon may have died, or the network between the nodes.
-    if !ceph.watchers.is_empty() {
-        return Err(still_runs(vm, ceph));
+    if found.is_in_use() {
+        return Err(still_runs(vm, found));
     }
-    if ceph.epoch > vm.moves.epoch {
+    if found.epoch > vm.moves.epoch {
         return Err(ControlError::Conflict {
             code: ProblemCode::Invalid,
-            detail: "Ceph knows of a failover that the cluster's state lacks, so its record may be outdated".to_owned(),
+            detail: "its pool knows of a failover that the cluster's state lacks, so its record may be outdated"
+                .to_owned(),
             remedy: format!("to start it with that record: waifuctl failover {}", vm.name),
         });
     }
-    Ok(Action::FailOverOnCeph(ceph.clone()))
+    Ok(Action::FailOverShared(found.clone()))
 }
 
-/// Fails unless Ceph has all disks of the VM.
-pub fn check_whole(Vm { name, .. }: &Vm, ceph: &CephStatus) -> Result<(), ControlError> {
-    if !ceph.is_whole {
+/// Fails unless the shared pools have all disks of the VM.
+pub fn check_whole(Vm { name, .. }: &Vm, found: &FenceStatus) -> Result<(), ControlError> {
+    if !found.is_whole {
         return Err(ControlError::Conflict {
             code: ProblemCode::Invalid,
             detail: format!(
-                "the node of {name} has not created all its disks on Ceph, or not finished moving one there"
+                "the node of {name} has not created all its disks in the shared pool, or not finished moving one there"
             ),
             remedy: format!("let that node finish it. Only if the node is lost: waifuctl backup restore {name}"),
         });
@@ -267,7 +268,17 @@ pub fn check_whole(Vm { name, .. }: &Vm, ceph: &CephStatus) -> Result<(), Contro
     Ok(())
 }
 
-pub fn still_runs(Vm { name, .. }: &Vm, CephStatus { watchers, .. }: &CephStatus) -> ControlError {
+pub fn still_runs(Vm { name, .. }: &Vm, FenceStatus { watchers, .. }: &FenceStatus) -> ControlError {
+    if watchers.is_empty() {
+        return ControlError::Conflict {
+            code: ProblemCode::InUse,
+            detail: format!("the guest of {name} may still run: the NFS server has not given up its locks"),
+            remedy: format!(
+                "if its machine has gone off, wait for the server's lease, which is 90 s on Linux. To start it as soon as the locks \
+                 are free: waifuctl failover {name} --force"
+            ),
+        };
+    }
     let host = watchers.first().and_then(|address| address.rsplit_once(':')).map_or("its node", |(host, _)| host);
     ControlError::Conflict {
         code: ProblemCode::InUse,

@@ -1,4 +1,4 @@
-//! The failover of a VM whose disks are on Ceph, on request. And that of any VM by itself, when its node or its pool is lost.
+//! The failover of a VM whose disks are in shared pools, on request. And that of any VM by itself, when its node or its pool is lost.
 
 mod decide;
 pub(crate) mod replica;
@@ -16,7 +16,7 @@ use crate::{
         judge,
         planned::Planned,
     },
-    ports::{CephStatus, Diagnosis, Judgement},
+    ports::{Diagnosis, FenceStatus, Judgement},
     propose::{self, Author, Done, vm_of},
     view,
 };
@@ -31,9 +31,13 @@ use waifud_model::{
     vm::{Vm, VmSpec},
 };
 
-pub async fn is_on_ceph(control: &Control, vm: &Vm) -> Result<bool, ControlError> {
+pub async fn is_all_shared(control: &Control, vm: &Vm) -> Result<bool, ControlError> {
     let owner = vm.node;
-    Ok(control.consensus.read(move |view| view.node(owner)).await?.is_some_and(|node| vm.spec.is_on_ceph(&node.pools)))
+    Ok(control
+        .consensus
+        .read(move |view| view.node(owner))
+        .await?
+        .is_some_and(|node| vm.spec.is_all_shared(&node.pools)))
 }
 
 /// The node that takes a VM over, by the rules of placement.
@@ -61,18 +65,24 @@ pub(crate) async fn nodes_for(
     planned: &Planned,
 ) -> Result<(Request, Vec<Candidate>), ControlError> {
     let (request, mut candidates) = candidates::others(control, vm, &vm.spec, to, Need::of(vm, planned)).await?;
-    // A VM on Ceph needs no template, and nodes that differ in what they know of this could each choose the other.
+    // A VM in shared pools needs no template, and nodes that differ in what they know of this could each choose the other.
     candidates.iter_mut().for_each(|candidate| candidate.has_template = false);
     Ok((request, candidates))
 }
 
-/// Fails unless this node could take the VM over.
-pub async fn check(control: &Control, scope: &Scope, vm: &Vm, by: FailoverPolicy) -> Result<CephStatus, ControlError> {
+/// Fails unless this node could take the VM over. See [`Failovers::fence_status`](crate::ports::Failovers::fence_status).
+pub async fn check(
+    control: &Control,
+    scope: &Scope,
+    vm: &Vm,
+    by: FailoverPolicy,
+    is_decided: bool,
+) -> Result<FenceStatus, ControlError> {
     let id = vm.id;
     let me = control.node;
     let unasked = (!by.is_manual()).then(|| control.clock.now());
     propose::dry_run(&control.consensus, scope, move |view| view.try_ceph_failover(id, me, unasked)).await?;
-    control.failovers.ceph_status(vm).await.map_err(failure_of(vm))
+    control.failovers.fence_status(vm, is_decided).await.map_err(failure_of(vm))
 }
 
 /// Fails if Ceph denies this node a right that a failover of the VM needs.
@@ -85,10 +95,10 @@ pub async fn record(
     control: &Control,
     author: &Author,
     vm: &Vm,
-    ceph: &CephStatus,
+    found: &FenceStatus,
     by: FailoverPolicy,
 ) -> Result<Done<Vm>, ControlError> {
-    let command = CephFailover { vm: vm.id, to: control.node, epoch: ceph.epoch, by, expect: vm.generation };
+    let command = CephFailover { vm: vm.id, to: control.node, epoch: found.epoch, by, expect: vm.generation };
     propose::expect(
         author.propose(&control.consensus, Command::Migration(MigrationCommand::CephFailover(command))).await?,
         vm_of,

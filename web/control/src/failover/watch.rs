@@ -1,10 +1,10 @@
-//! Each node watches the others, and takes the VMs whose replicas it has, and those on Ceph for which placement chooses it. If two
+//! Each node watches the others, and takes the VMs whose replicas it has, and those in shared pools for which placement chooses it. If two
 //! choose themselves, the log decides.
 
 use super::{
     check, check_fence,
     decide::{Action, Chosen, HostStatus, LOST_AFTER, Probed, ReplicaStatus, Silences, Situation, decide},
-    is_on_ceph, judged, nodes_for, record, replica,
+    is_all_shared, judged, nodes_for, record, replica,
 };
 use crate::{
     Control,
@@ -41,7 +41,7 @@ const PATIENT_EVERY: Duration = Duration::from_secs(10);
 /// After this time without a pool, a node's VMs in it are taken over.
 const POOL_LOST_AFTER: Duration = Duration::from_mins(1);
 
-/// Since when each pool of another node has been unavailable while this node's own one worked. So a Ceph that was down for all
+/// Since when each pool of another node has been unavailable while this node's own one worked. So a server that was down for all
 /// moves no VM when it returns.
 #[derive(Default)]
 struct LostPools(BTreeMap<(NodeId, PoolName), Timestamp>);
@@ -123,8 +123,8 @@ pub async fn maintain(control: Control) {
 
 /// Does what [`decide`] says, until that ends in a command, a refusal or nothing.
 async fn try_to_fail_over(control: &Control, vm: &Vm, silences: &Silences) -> Result<(), ControlError> {
-    let is_on_ceph = vm.moves.replica.is_none() && is_on_ceph(control, vm).await?;
-    let situation = Situation { silences, name: &control.name, now: control.clock.now(), is_on_ceph };
+    let is_all_shared = vm.moves.replica.is_none() && is_all_shared(control, vm).await?;
+    let situation = Situation { silences, name: &control.name, now: control.clock.now(), is_all_shared };
     let mut probed = Probed::default();
     loop {
         let action = decide(vm, &situation, &probed)?;
@@ -136,13 +136,13 @@ async fn try_to_fail_over(control: &Control, vm: &Vm, silences: &Silences) -> Re
                 let is_leader = control.consensus.status().borrow().role == Role::Leader;
                 probed.chosen = Some(Chosen { node, is_leader });
             }
-            Action::AskCeph => {
-                probed.ceph = Some(check(control, &Scope::default(), vm, FailoverPolicy::Automatic).await?);
+            Action::AskPools => {
+                probed.pools = Some(check(control, &Scope::default(), vm, FailoverPolicy::Automatic, true).await?);
             }
-            Action::FailOverOnCeph(ceph) => {
+            Action::FailOverShared(found) => {
                 // Without that right, this node would own a VM that it can never start.
                 check_fence(control, &vm.spec, FenceRights::Block).await?;
-                record(control, &Author::node(control), vm, &ceph, FailoverPolicy::Automatic).await?;
+                record(control, &Author::node(control), vm, &found, FailoverPolicy::Automatic).await?;
                 tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
                 return Ok(());
             }
@@ -182,7 +182,7 @@ fn note_stuck(control: &Control, vm: &Vm, error: &ControlError) {
 /// The doctor's findings: VMs of lost nodes that do not fail over, and whether those of this node could.
 pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Finding>, ControlError> {
     let mut found = Vec::new();
-    // Asking Ceph again could take longer than the doctor waits for this node.
+    // Asking the pools again could take longer than the doctor waits for this node.
     let (stuck, observed) = (control.stuck_failovers.lock().clone(), control.observed());
     for (id, problem) in stuck {
         let Some(vm) = control.consensus.read(move |view| view.vm(id)).await? else { continue };
@@ -207,7 +207,7 @@ pub(crate) async fn findings(control: &Control, own: &[Vm]) -> Result<Vec<Findin
     let before = found.len();
     let means = "if this node is lost, it stays down";
     for vm in &own {
-        if !is_on_ceph(control, vm).await? {
+        if !is_all_shared(control, vm).await? {
             let is_silenced = observed.seen(control.node).is_some_and(|seen| seen.silenced.contains(&vm.id));
             found.extend(replica::finding(vm, is_silenced));
             continue;

@@ -228,7 +228,7 @@ fn live_obstacles(control: &Control, vm: &Vm, survey: &Survey) -> Vec<Obstacle> 
 pub fn described(control: &Control, vm: &Vm, migration: &Migration, reason: String, survey: &Survey) -> MigrationPlan {
     let bytes = survey.bytes + if migration.mode == Mode::Live { vm.spec.memory } else { ByteSize::ZERO };
     let speed = survey.per_second.map(|speed| migration.rate.map_or(speed, |rate| speed.min(rate)));
-    let note = if survey.has_shared { "unless it is on Ceph" } else { "with a new file name" };
+    let note = if survey.has_shared { "unless it is on Ceph or NFS" } else { "with a new file name" };
     let mut left_behind: Vec<_> =
         vm.history.detached.iter().map(|disk| format!("the detached disk {} ({note})", disk.name)).collect();
     left_behind.extend(survey.leaves_snapshots.then(|| "its snapshots".to_owned()));

@@ -9,7 +9,7 @@ use crate::{
 use std::collections::BTreeMap;
 use waifud_consensus::state::{ReadError, View, VmBrief};
 use waifud_model::{
-    failover::is_on_ceph,
+    failover::is_shareable,
     ids::{NodeId, VmId},
     labels::Label,
     name::{NodeName, PoolName},
@@ -110,12 +110,15 @@ fn read(
         *node = node.clone().inflated();
         need.planned.shrink_pools(node);
         let images = observed.seen(node.id).map(|seen| &seen.images);
+        let mut drives = observed.seen(node.id).into_iter().flat_map(|seen| &seen.drives);
         let mut candidate = Candidate {
             id: node.id,
             name: node.name.clone(),
             alive: node.id == control.node || observed.takes_part(node.id),
             has_libvirt: !control.observer.is_libvirt_down(node.id),
             lacks_kvm: counts_kvm && !node.capacity.kvm,
+            is_at_risk: drives
+                .any(|drive| drive.is_at_risk() && spec.disks().any(|(pool, _)| drive.pools.contains(pool))),
             refusal: None,
             cordoned: node.cordoned,
             running_only: node.host.overcommit.running_only,
@@ -181,11 +184,11 @@ fn misfit(
     } else {
         view.host_misfit(node, need.replaces, None, spec)?
     };
-    // A VM that is on Ceph already needs no more room there.
+    // A VM that is in a shared pool already needs no more room there.
     let may_be_full = |pool: &PoolName| {
         let is_usable =
             readings.get(pool).is_some_and(|pool| pool.health != PoolHealth::Unavailable && !pool.is_shared);
-        is_usable && (need.asks_for_room || (need.replaces.is_some() && is_on_ceph(&node.pools, pool)))
+        is_usable && (need.asks_for_room || (need.replaces.is_some() && is_shareable(&node.pools, pool)))
     };
     // A pool that has never worked is missing in the node's record.
     let unrecorded = unhealthy_pool(readings, pools().filter(|pool| !node.pools.contains_key(*pool)));
@@ -294,6 +297,7 @@ mod tests {
             alive: true,
             has_libvirt: true,
             lacks_kvm: false,
+            is_at_risk: false,
             refusal: None,
             cordoned: false,
             running_only: false,

@@ -9,7 +9,6 @@ use waifud_model::{
     node::Node,
     placement::{Candidate, group},
     size::ByteSize,
-    storage::PoolKind,
     vm::{Desired, Vm, VmSpec},
 };
 
@@ -122,10 +121,10 @@ impl Planned {
         *has_template |= !spec.image.is_none() && load.images.contains(&short(spec.image.version));
     }
 
-    /// The same for a node's named pools. On Ceph, the VMs of all nodes count.
+    /// The same for a node's named pools. In shared ones, the VMs of all nodes count.
     pub(crate) fn shrink_pools(&self, node: &mut Node) {
         for (name, pool) in node.pools.iter_mut().filter(|(name, _)| !name.is_default()) {
-            let loads = self.0.iter().filter(|(id, _)| **id == node.id || pool.kind == PoolKind::Rbd);
+            let loads = self.0.iter().filter(|(id, _)| **id == node.id || pool.kind.is_shareable());
             let sizes = loads.filter_map(|(_, load)| Some(load.pools.get(name)?.0));
             pool.capacity = changed(pool.capacity, sizes.fold(0, i64::saturating_sub));
         }

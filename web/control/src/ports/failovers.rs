@@ -1,4 +1,4 @@
-//! The port to what a failover needs: replicas with their leases, and Ceph.
+//! The port to what a failover needs: replicas with their leases, and shared pools.
 
 use super::{Diagnosis, StorageError};
 use async_trait::async_trait;
@@ -29,9 +29,15 @@ pub trait Failovers: Send + Sync + fmt::Debug {
         None
     }
 
-    /// What Ceph says about the disks of another node's VM.
-    async fn ceph_status(&self, _vm: &Vm) -> Result<CephStatus, StorageError> {
-        Ok(CephStatus::default())
+    /// What the shared pools say about another node's VM. Only when its failover `is_decided` are its locks on NFS tried, because that
+    /// takes all locks from a host that is only cut off.
+    async fn fence_status(&self, _vm: &Vm, _is_decided: bool) -> Result<FenceStatus, StorageError> {
+        Ok(FenceStatus::default())
+    }
+
+    /// Why a Ceph of this node could not spare a host now.
+    async fn ceph_weakness(&self) -> Option<String> {
+        None
     }
 
     /// Which of these rights Ceph denies this node in a pool of the VM, and the remedy.
@@ -50,11 +56,20 @@ pub struct GivenLease {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct CephStatus {
+pub struct FenceStatus {
     /// See [`CephFailover::epoch`](waifud_model::migration::CephFailover::epoch).
     pub epoch: u32,
-    /// The addresses of the clients that have the disks open.
+    /// The addresses of the clients of Ceph that have the disks open.
     pub watchers: Vec<String>,
+    /// Whether an NFS server still has the locks of its guest, or could not tell.
+    pub is_locked: bool,
     /// Whether the VM's node had all its disks there.
     pub is_whole: bool,
+}
+
+impl FenceStatus {
+    /// Whether the old guest may still run.
+    pub const fn is_in_use(&self) -> bool {
+        self.is_locked || !self.watchers.is_empty()
+    }
 }

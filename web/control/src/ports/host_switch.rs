@@ -1,7 +1,8 @@
-//! The port that reboots this machine or powers it off.
+//! The port that updates this machine, reboots it or powers it off.
 
 use async_trait::async_trait;
 use std::fmt;
+use waifud_model::ids::TaskId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
@@ -21,6 +22,17 @@ pub trait HostSwitch: Send + Sync + fmt::Debug {
 
     /// Why installed updates need a reboot, if they do.
     async fn needs_reboot(&self) -> Option<String>;
+
+    /// Whether its packages can be upgraded.
+    fn can_update(&self) -> bool {
+        false
+    }
+
+    /// Begins to upgrade its packages, once in each boot for this id, and returns whether that has ended. The upgrade outlives the
+    /// daemon. The error is text for people.
+    async fn update(&self, _id: TaskId) -> Result<bool, String> {
+        Err("there is no apt".to_owned())
+    }
 
     /// May return before the machine goes down. The error is text for people.
     async fn switch(&self, switch: Switch) -> Result<(), String>;

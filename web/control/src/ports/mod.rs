@@ -33,7 +33,7 @@ pub use disk_copier::{DiskBlock, DiskBlocks, DiskCopier, Exported};
 pub use disk_status::DiskStatus;
 pub use domains::{Domains, OwnDomain, ReleasePlan};
 pub use downloads::Downloads;
-pub use failovers::{CephStatus, Failovers, GivenLease};
+pub use failovers::{Failovers, FenceStatus, GivenLease};
 pub use finder::{FindError, Finder};
 pub use hardware::HostHardware;
 pub use host_readings::{DiskSpace, GuestCounters, HostReadings};

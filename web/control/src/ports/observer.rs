@@ -13,6 +13,8 @@ use tokio::sync::watch;
 use waifud_api::{
     app::AppHealth,
     cluster::StateDigest,
+    drive::Drive,
+    updates::Updates,
     usage::{NodeUsage, UsageHistory, UsageSpan},
 };
 use waifud_model::{
@@ -157,6 +159,8 @@ pub struct NodeSeen {
     /// None if it is a witness or runs 0.4.0.
     pub borders: Option<Borders>,
     pub images: BTreeSet<Blake3>,
+    pub drives: Vec<Drive>,
+    pub updates: Option<Updates>,
 }
 
 impl NodeSeen {

@@ -1,4 +1,4 @@
-//! Takes this node's turn in a [reboot](waifud_model::reboot). The leader only ends one whose node cannot.
+//! Takes this node's turn in an update or a [reboot](waifud_model::reboot). The leader only ends one whose node cannot.
 
 use crate::{
     Control, LINEARIZE_WITHIN,
@@ -29,6 +29,9 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(30);
 /// The same for its return, to a host whose pools and libvirt may still be starting.
 const RETURNS_WITHIN: Duration = Duration::from_mins(3);
 
+/// apt goes on afterwards, because an interrupted upgrade is worse than a slow one.
+const UPDATES_WITHIN: Duration = Duration::from_hours(2);
+
 /// What the node knows whose turn it is.
 #[derive(Debug, Clone, Default)]
 struct Situation {
@@ -38,6 +41,10 @@ struct Situation {
     is_evacuated: bool,
     /// A voter that does not answer, if this node votes.
     missing_voter: Option<String>,
+    /// Why an update cannot spare a host now: see [`weakness`].
+    weakness: Option<String>,
+    /// Once its packages are upgraded, whether it needs and allows a reboot; or why they are not.
+    updated: Option<Result<bool, String>>,
     /// The VMs that have to leave or to return, each with the reason if it does not.
     vms: Vec<Option<String>>,
     /// How long it has been unable to go on.
@@ -59,9 +66,22 @@ fn decide(reboot: &Reboot, phase: TurnPhase, name: &str, here: &Situation, now: 
     let minutes = PATIENCE.as_secs() / 60;
     let blocked = |within, why: String| if here.blocked_for >= within { Stop(why) } else { Blocked };
     let stays = here.vms.iter().cloned().collect::<Option<Vec<_>>>().map(|all| all.join("; "));
-    let voter = here.missing_voter.as_ref().map(|other| format!("{other} votes too, and does not answer"));
+    let reboots = reboot.update.is_none_or(|update| update.reboots);
+    let voter =
+        here.missing_voter.as_ref().filter(|_| reboots).map(|other| format!("{other} votes too, and does not answer"));
+    let hindrance = voter.clone().or_else(|| here.weakness.clone());
     match (phase, stays) {
-        (Waiting, _) if is_late => Stop(voter.unwrap_or_else(|| format!("{name} has not begun within {minutes} min"))),
+        (Waiting, _) if is_late => {
+            Stop(hindrance.unwrap_or_else(|| format!("{name} has not begun within {minutes} min")))
+        }
+        (Waiting, _) if reboot.update.is_some() => hindrance.map_or(Enter(Updating), |_| Wait),
+        (Updating, _) => match &here.updated {
+            Some(Ok(true)) if reboot.update.is_some_and(|update| update.reboots) => Enter(Emptying),
+            Some(Ok(_)) => Enter(Done),
+            Some(Err(why)) => Stop(format!("on {name}, {why}")),
+            None if now.since(reboot.since) < UPDATES_WITHIN => Wait,
+            None => Stop(format!("apt on {name} still runs after {} h", UPDATES_WITHIN.as_secs() / 3600)),
+        },
         (Rebooting, _) if is_late && here.has_rebooted => {
             Stop(format!("{name} took more than {minutes} min to return"))
         }
@@ -131,6 +151,9 @@ impl Driver {
         let (consensus, me) = (&control.consensus, control.node);
         let running = async || consensus.read(|view| Ok(view.reboot()?.filter(Reboot::is_running))).await;
         let Some(reboot) = running().await? else { return Ok(Next::WhenWoken) };
+        if reboot.update.is_some() && reboot.since > control.clock.now() {
+            return Ok(Next::After(reboot.since.since(control.clock.now()).min(Duration::from_mins(1))));
+        }
         let is_mine = reboot.turn().is_some_and(|turn| turn.node == me);
         let leads = consensus.status().borrow().role == Role::Leader;
         // It may have been cancelled, which this node has not heard yet.
@@ -146,7 +169,7 @@ impl Driver {
             let blocked = self.blocked.filter(|(of, _)| *of == (reboot.id, turn.phase));
             let blocked_for = blocked.map(|(_, since)| since.elapsed()).unwrap_or_default();
             let may_switch = self.may_switch == Some(reboot.id);
-            let here = Situation { blocked_for, may_switch, ..situation(control, turn, &nodes).await? };
+            let here = Situation { blocked_for, may_switch, ..situation(control, &reboot, turn, &nodes).await? };
             let action = decide(&reboot, turn.phase, control.name.as_str(), &here, now);
             self.blocked =
                 (action == Action::Blocked).then(|| blocked.unwrap_or(((reboot.id, turn.phase), Instant::now())));
@@ -161,6 +184,9 @@ impl Driver {
                 RebootCommand::Stop(reboot.id, format!("{} could not reboot: {why}", control.name))
             }
             Action::Wait | Action::Blocked | Action::Reboot => return Ok(Next::Interval),
+            Action::Enter(TurnPhase::Emptying) if reboot.update.is_some() => {
+                RebootCommand::Updated(reboot.id, me, control.power.host.boot())
+            }
             Action::Enter(phase) => {
                 self.may_switch = (phase == TurnPhase::Rebooting).then_some(reboot.id);
                 RebootCommand::Advance(reboot.id, me, phase)
@@ -172,7 +198,22 @@ impl Driver {
     }
 }
 
-async fn situation(control: &Control, turn: &Turn, nodes: &[Node]) -> Result<Situation, ControlError> {
+/// Why the cluster has less redundancy than it should: Ceph is not healthy, or a replica is behind although both its nodes answer.
+pub async fn weakness(control: &Control) -> Result<Option<String>, ControlError> {
+    let (observed, now) = (control.observed(), control.clock.now());
+    let is_alive = |node| node == control.node || observed.alive(node).is_some();
+    let behind = control.consensus.read(|view| view.vms_brief()).await?.into_iter().map(|brief| brief.vm).find(|vm| {
+        vm.phase == Phase::Live
+            && vm.moves.replica.as_ref().is_some_and(|replica| is_alive(vm.node) && is_alive(replica.node))
+            && crate::view::replica(vm, &observed).is_some_and(|replica| replica.stale_at.is_none_or(|at| at.0 < now))
+    });
+    Ok(match behind {
+        Some(Vm { name, .. }) => Some(format!("the replica of {name} is stale or incomplete")),
+        None => control.failovers.ceph_weakness().await,
+    })
+}
+
+async fn situation(control: &Control, reboot: &Reboot, turn: &Turn, nodes: &[Node]) -> Result<Situation, ControlError> {
     let (me, name, phase, observed) = (control.node, &control.name, turn.phase, control.observed());
     let voters = control.consensus.status().borrow().voters.clone();
     let is_missing = |node: &&Node| node.id != me && voters.contains(&node.id) && !observed.takes_part(node.id);
@@ -188,8 +229,17 @@ async fn situation(control: &Control, turn: &Turn, nodes: &[Node]) -> Result<Sit
         let verb = if phase == TurnPhase::Emptying { "leave" } else { "return to" };
         Some(format!("{} does not {verb} {name}: {why}", vm.name))
     };
+    let host = &control.power.host;
     Ok(Situation {
-        has_rebooted: control.power.host.boot() != turn.boot,
+        has_rebooted: host.boot() != turn.boot,
+        weakness: if reboot.update.is_some() && phase == TurnPhase::Waiting { weakness(control).await? } else { None },
+        updated: match phase {
+            TurnPhase::Updating => match host.update(reboot.id).await {
+                Ok(true) => Some(Ok(host.allows(Switch::Reboot) && host.needs_reboot().await.is_some())),
+                unfinished => unfinished.err().map(Err),
+            },
+            _ => None,
+        },
         is_evacuated,
         missing_voter: nodes.iter().filter(|_| voters.contains(&me)).find(is_missing).map(|node| node.name.to_string()),
         vms: control.consensus.read(move |view| awaited(view, me, phase)).await?.iter().map(stays).collect(),
@@ -198,58 +248,4 @@ async fn situation(control: &Control, turn: &Turn, nodes: &[Node]) -> Result<Sit
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Action::*, TurnPhase::*, *};
-
-    fn action(phase: TurnPhase, stop: bool, minutes: u64, change: impl FnOnce(&mut Situation)) -> Action {
-        let (id, since) = (TaskId::from_random(1), Timestamp(0));
-        let has_cordoned = matches!(phase, Emptying | Rebooting);
-        let reboot = super::Reboot {
-            id,
-            history: 0,
-            restart: false,
-            stop,
-            turns: Vec::new(),
-            since,
-            has_cordoned,
-            stopped: None,
-        };
-        let blocked_for = Duration::from_mins(minutes);
-        let mut here = Situation { is_evacuated: has_cordoned, may_switch: true, blocked_for, ..Situation::default() };
-        change(&mut here);
-        decide(&reboot, phase, "n1", &here, since.plus(blocked_for))
-    }
-
-    #[test]
-    fn voter_goes_down_only_while_the_others_answer() {
-        let silent = |here: &mut Situation| here.missing_voter = Some("n2".to_owned());
-        assert_eq!([Waiting, Emptying, Rebooting].map(|phase| action(phase, true, 1, silent)), [Wait, Blocked, Wait]);
-        for phase in [Waiting, Emptying] {
-            assert_eq!(action(phase, true, 20, silent), Stop("n2 votes too, and does not answer".to_owned()));
-        }
-    }
-
-    #[test]
-    fn vm_that_stays_stops_it_unless_that_may_shut_down() {
-        let stays = |here: &mut Situation| here.vms = vec![Some("why".to_owned())];
-        assert_eq!([false, true].map(|stop| action(Emptying, stop, 0, stays)), [Blocked, Blocked]);
-        assert_eq!(
-            [false, true].map(|stop| action(Emptying, stop, 1, stays)),
-            [Stop("why".to_owned()), Enter(Rebooting)]
-        );
-        assert_eq!(action(Emptying, true, 60, |here| here.vms = vec![Some("why".to_owned()), None]), Wait);
-        assert_eq!([1, 3].map(|minutes| action(Refilling, true, minutes, stays)), [Blocked, Stop("why".to_owned())]);
-    }
-
-    #[test]
-    fn request_holds_for_one_boot_and_twenty_minutes() {
-        let rebooted = |here: &mut Situation| here.has_rebooted = true;
-        let after = [Waiting, Emptying, Rebooting].map(|phase| action(phase, false, 1, rebooted));
-        assert_eq!(after, [Enter(Done), Enter(Refilling), Enter(Refilling)]);
-        assert_eq!(action(Rebooting, false, 1, |_| ()), Action::Reboot);
-        assert!(matches!(action(Rebooting, false, 1, |here| here.may_switch = false), Stop(_)));
-        assert!(matches!(action(Rebooting, false, 20, |_| ()), Stop(_)));
-        assert!(matches!(action(Rebooting, false, 20, rebooted), Stop(_)));
-        assert!(matches!(action(Rebooting, true, 1, |here| here.is_evacuated = false), Stop(_)));
-    }
-}
+mod tests;

@@ -84,7 +84,9 @@ impl Records {
             vms,
             settled,
             heal_after: Duration::from_secs(settings.heal_after().into()),
-            is_rebooting: view.reboot()?.is_some_and(|it| it.is_running() && now.since(it.since) < PATIENCE),
+            is_rebooting: view
+                .reboot()?
+                .is_some_and(|it| it.is_running() && (it.since..it.since.plus(PATIENCE)).contains(&now)),
             serviced: nodes.iter().filter(|node| node.cordoned).map(|node| node.id).collect(),
         })
     }
@@ -151,7 +153,7 @@ impl Healer {
         let mut follow = Follow::of(vm.id);
         match need(vm, wanted, |replica| self.condition(vm, replica, records)) {
             Need::Nothing if records.settled.contains(&vm.id) => return Ok(()),
-            Need::Nothing if wanted.is_on_ceph && wanted.is_automatic && vm.spec.failover.is_manual() => {
+            Need::Nothing if wanted.is_all_shared && wanted.is_automatic && vm.spec.failover.is_manual() => {
                 let lacking = check_fence(&control, &vm.spec, FenceRights::All).await.err();
                 follow.obstacle = lacking.map(|error| error.to_string());
             }

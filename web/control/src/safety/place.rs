@@ -14,7 +14,7 @@ use crate::{
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use waifud_model::{
-    failover::is_on_ceph,
+    failover::is_shareable,
     ids::{NodeId, TaskId, VmId},
     name::PoolName,
     placement::{self, Candidate, NodeRejection, PlacementError, Request},
@@ -176,8 +176,8 @@ fn why_not_replicable(vm: &Vm, pools: &NodePools) -> Option<String> {
     if vm.spec.disks().any(|(pool, _)| pool.is_outside()) {
         return Some(format!("a replica needs all its disks in pools; see waifuctl disk move {name}"));
     }
-    let is_partly_on_ceph = vm.spec.disks().any(|(pool, _)| is_on_ceph(pools, pool));
-    is_partly_on_ceph.then(|| "only some of its disks are on Ceph, so it can have no replica".to_owned())
+    let is_partly_shared = vm.spec.disks().any(|(pool, _)| is_shareable(pools, pool));
+    is_partly_shared.then(|| "only some of its disks are on Ceph or NFS, so it can have no replica".to_owned())
 }
 
 /// Why a node cannot store what a VM has `used` beside other `incoming` disks. The text has no sizes, because it is recorded.

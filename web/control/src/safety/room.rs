@@ -35,7 +35,7 @@ pub async fn effects(control: &Control, labels: &Labels, new: Option<&SafetyRule
         let own = vm.own_safety();
         let overrules = new.is_some_and(|new| {
             let differs = |own: Option<u32>| own.is_none_or(|own| Some(own) > new.replica);
-            (new.replica.is_some() && !is.is_on_ceph && own.replica.is_some_and(differs))
+            (new.replica.is_some() && !is.is_all_shared && own.replica.is_some_and(differs))
                 || (new.is_automatic && own.is_automatic == Some(false))
                 || own.max_loss.zip(new.max_loss.get()).is_some_and(|(own, most)| own.get() > Some(most))
         });
@@ -50,7 +50,7 @@ pub async fn effects(control: &Control, labels: &Labels, new: Option<&SafetyRule
         }
         if was.is_automatic && !is.is_automatic {
             losses.entry("automatic failover ends").or_default().push(vm);
-        } else if is.is_automatic && !is.is_on_ceph && is.replica.is_none() && new.is_some() {
+        } else if is.is_automatic && !is.is_all_shared && is.replica.is_none() && new.is_some() {
             notes.entry("automatic failover also needs a replica".to_owned()).or_default().push(vm);
         } else if is_too_strict(is) && !is_too_strict(was) {
             let what = "no automatic failover can keep to the max loss; shorten the replica's interval";

@@ -149,7 +149,7 @@ impl<'a> Situation<'a> {
         let stuck = |why: &str, to_do: String| Some((why.to_owned(), Course::Stuck(to_do)));
         match &vm.moves.unmet {
             _ if !wanted.is_automatic => return None,
-            Some(why) if wanted.replica.is_none() && !wanted.is_on_ceph => {
+            Some(why) if wanted.replica.is_none() && !wanted.is_all_shared => {
                 return stuck(why, format!("add --replica to its rule, or: waifuctl replicate {name}"));
             }
             Some(why) if vm.spec.failover.is_manual() => {
@@ -158,7 +158,7 @@ impl<'a> Situation<'a> {
             _ if vm.spec.failover.is_manual() => {
                 return Some(("its failover is not automatic yet".to_owned(), Course::Waits));
             }
-            _ if !wanted.is_on_ceph && vm.moves.replica.is_none() => {
+            _ if !wanted.is_all_shared && vm.moves.replica.is_none() => {
                 return stuck("it has automatic failover, but no replica", format!("waifuctl replicate {name}"));
             }
             _ if vm.desired == Desired::Stopped => return None,

@@ -20,6 +20,7 @@ use waifud_model::{
     placement,
     safety::ReplicaOrigin,
     scope::Scope,
+    storage::PoolKind,
     time::Timestamp,
     vm::{Desired, Phase, Vm},
 };
@@ -41,13 +42,13 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<VmSafety>, Cont
     let schedule = if scope.is_whole() { schedule } else { format!("ask an admin for: {schedule}") };
     let backups = backup_status::all(control, scope).await?.into_iter();
     let mut backups: BTreeMap<_, _> = backups.filter_map(|status| Some((status.vm.clone()?, status))).collect();
-    // The VMs of one node on Ceph need their room together.
+    // The VMs of one node in shared pools need their room together.
     let mut planned = BTreeMap::<NodeId, Planned>::new();
     let mut all = Vec::new();
     for vm in vms.iter().map(|brief| &brief.vm).filter(|vm| vm.phase == Phase::Live) {
         let Some((owner, backup)) = situation.owner(vm).zip(backups.remove(&vm.name)) else { continue };
         let mut heir = None;
-        if situation.wanted(vm).is_on_ceph {
+        if situation.wanted(vm).is_all_shared {
             let planned = planned.entry(vm.node).or_default();
             let (request, candidates) = nodes_for(control, vm, None, planned).await?;
             let chosen = placement::place(&request, &candidates).ok();
@@ -61,7 +62,7 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<VmSafety>, Cont
     Ok(all)
 }
 
-/// What it would lose, and who would start it. `heir` is the node that placement chooses for a VM on Ceph.
+/// What it would lose, and who would start it. `heir` is the node that placement chooses for a VM in shared pools.
 fn outlook(
     situation: &Situation<'_>,
     vm: &Vm,
@@ -71,22 +72,25 @@ fn outlook(
     let status = view::vm_status(vm, &situation.observed);
     let is_reached = vm.moves.replica.as_ref().is_some_and(|replica| situation.is_alive(replica.node));
     let replica = status.replica.filter(|replica| is_reached && replica.at.is_some());
-    let is_on_ceph = situation.wanted(vm).is_on_ceph;
+    let is_all_shared = situation.wanted(vm).is_all_shared;
     // A failover starts the replica, also if a backup is newer.
     let in_replica = replica.as_ref().and_then(|replica| Some((replica.at?, Survivor::Replica)));
     let in_backup = backup.newest.as_ref().map(|newest| (newest.created_at, Survivor::Backup));
-    let newest = in_replica.or(in_backup).filter(|_| !is_on_ceph);
+    let newest = in_replica.or(in_backup).filter(|_| !is_all_shared);
     let starts_on = heir.or(replica.map(|replica| replica.node)).filter(|_| situation.has_quorum_without(vm.node));
-    let is_ready = match is_on_ceph {
+    let is_ready = match is_all_shared {
         true => !vm.spec.failover.is_manual() && !vm.has_used_its_tries(situation.now),
         false => status.protection.is_some_and(|protection| protection.protected),
     };
+    let root =
+        situation.nodes.iter().find(|node| node.id == vm.node).and_then(|node| node.pools.get(&vm.spec.hardware.pool));
+    let server = if root.is_some_and(|pool| pool.kind == PoolKind::Nfs) { Survivor::Nfs } else { Survivor::Ceph };
     VmSafety {
         vm: vm.name.clone(),
         id: vm.id,
         node,
         state: SafetyState::Safe,
-        survives_in: newest.map(|(_, survivor)| survivor).or(is_on_ceph.then_some(Survivor::Ceph)),
+        survives_in: newest.map(|(_, survivor)| survivor).or(is_all_shared.then_some(server)),
         loses_since: newest.map(|(at, _)| at),
         automatic: starts_on.is_some() && is_ready && vm.desired != Desired::Stopped,
         starts_on,
@@ -128,7 +132,7 @@ fn verdict(
     if let Some(found) = shortfall.as_ref().filter(|found| matches!(found.course, Course::Stale | Course::Stuck(_))) {
         return (SafetyState::Short, Some(found.why.clone()), found.to_do(vm));
     }
-    if wanted.is_on_ceph && wanted.is_automatic && vm.desired != Desired::Stopped && line.starts_on.is_none() {
+    if wanted.is_all_shared && wanted.is_automatic && vm.desired != Desired::Stopped && line.starts_on.is_none() {
         return short(
             "no other node has room for it".to_owned(),
             "bring a node back, make room on one, or add one".to_owned(),
@@ -143,7 +147,7 @@ fn verdict(
     if let Some(why) = shortfall.map(|found| found.why).or(first_backup) {
         return (SafetyState::Healing, Some(why), None);
     }
-    let state = if is_scheduled || wanted.replica.is_some() || wanted.is_on_ceph {
+    let state = if is_scheduled || wanted.replica.is_some() || wanted.is_all_shared {
         SafetyState::Safe
     } else {
         SafetyState::None

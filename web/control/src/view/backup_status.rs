@@ -95,14 +95,14 @@ pub async fn all(control: &Control, scope: &Scope) -> Result<Vec<BackupStatus>, 
     let observer = Arc::clone(&control.observer);
     let is_drill = control.backups.is_drill();
     let lost = move |vm: &Vm, node: Option<&Node>, newest: Option<&Backup>| {
-        let is_on_ceph = node.is_some_and(|node| vm.spec.is_on_ceph(&node.pools));
+        let is_all_shared = node.is_some_and(|node| vm.spec.is_all_shared(&node.pools));
         let running_only = node.is_some_and(|node| node.host.overcommit.running_only);
         // A node of 0.4.0 does not report whether a VM has failed for lack of memory.
         let may_wait = observed.seen(vm.node).is_some_and(|owner| {
             (running_only && owner.level.level < level::FIFTH)
                 || owner.vms.get(&vm.id).is_some_and(|seen| seen.lacks_memory)
         });
-        let can_fail_over = (is_on_ceph && vm.node != me && crate::view::vm_status(vm, &observed).silent.is_some())
+        let can_fail_over = (is_all_shared && vm.node != me && crate::view::vm_status(vm, &observed).silent.is_some())
             || has_newer_replica(vm, newest, &observed);
         if is_drill || !can_fail_over { lost(vm, &observed, &observer.pools(vm.node), me, may_wait) } else { None }
     };

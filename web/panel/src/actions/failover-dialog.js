@@ -19,7 +19,7 @@ const LOSS =
 const FORCE = {
   name: "force",
   kind: "check",
-  label: "Cut off guests that still reach Ceph",
+  label: "Cut off guests that still reach their pool",
   hint: "They lose their disks at once, as in a power cut. Without this, their VMs do not fail over. If the machine has just gone off, wait half a minute instead.",
 };
 
@@ -94,12 +94,15 @@ export async function askToFailOver(vms) {
     text: [
       losesWrites && LOSS,
       plans.some(({ plan }) => !plan.on_ceph) && "The old node of a replicated VM becomes the replica.",
-      takeovers.some(({ plan }) => plan.on_ceph) && "On Ceph, the old guest is shut out, and can never write again.",
+      takeovers.some(({ plan }) => plan.on_ceph) &&
+        "In a shared pool, the old guest is shut out, and can never write again.",
       // Each dry run ignores the other VMs, so the planned nodes may lack the room for all of them.
-      !isAlone && plans.some(({ plan }) => plan.on_ceph) && "VMs on Ceph may go to other nodes than those shown.",
+      !isAlone &&
+        plans.some(({ plan }) => plan.on_ceph) &&
+        "VMs in shared pools may go to other nodes than those shown.",
       moves.length > 1 && "Keep this page open until the last move has begun.",
       without.length &&
-        `Neither replicated nor on Ceph: ${without.length > 5 ? count(without.length, "VM") : without.join(", ")}.`,
+        `Neither replicated nor in a shared pool: ${without.length > 5 ? count(without.length, "VM") : without.join(", ")}.`,
     ]
       .filter(Boolean)
       .join(" "),

@@ -1,4 +1,4 @@
-// Moves of VMs to other nodes, the evacuation of a node, and the reboot of hosts: a form, the plan from dry runs, and then the work.
+// Moves of VMs, the evacuation of a node, and updates and reboots of hosts: a form, the plan from dry runs, and then the work.
 import { problemOf, read, send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
 import { count, duration, sentence, size } from "../logic/format.js";
@@ -129,7 +129,7 @@ export function askToMove(vms) {
       {
         name: "pool",
         label: "Pool",
-        hint: "Optional. By default each disk goes to the pool of the same name. A disk in a shared pool on Ceph is then not copied.",
+        hint: "Optional. By default each disk goes to the pool of the same name. A disk in a pool on Ceph or NFS is then not copied.",
       },
       { name: "restart", kind: "check", label: "Shut the guest down, and start it there" },
       { name: "flat", kind: "check", label: "Leave the snapshots behind" },
@@ -158,39 +158,63 @@ export async function askToEvacuate(name) {
   });
 }
 
+/** @type {Field} */
+const STOP = { name: "stop", kind: "check", label: "Let guests that cannot move shut down with their host" };
+
+/** @param {"Reboot" | "Update"} verb @param {Options} options @param {(query: string) => Promise<Api.Reboot>} begin */
+async function planTurns(verb, options, begin) {
+  const plan = await begin(query({ ...options, dry_run: "true" }));
+  const nodes = plan.hosts.map((host) => host.node);
+  const reboots = plan.update?.reboot_if_needed ?? true;
+  /** @type {[Cell, Cell][]} */
+  const lines = [];
+  let isPossible = nodes.length > 0;
+  for (const { node, reason } of plan.hosts) {
+    const running = store.vms.filter((vm) => vm.node === node && vm.phase === "live" && vm.desired !== "stopped");
+    const plans = reboots ? await planAll(automaticFirst(running), { restart_if_needed: options.restart }) : [];
+    const stay = plans.filter(({ to }) => !to);
+    const facts = [reason, reboots && `${count(plans.length - stay.length, "VM")} to move`];
+    lines.push([node, facts.filter(Boolean).join("; ")], ...linesOf(stay));
+    isPossible &&= Boolean(options.stop) || stay.length === 0;
+  }
+  const notes = (plan.notes ?? []).map((note) => `${note}.`);
+  const when = options.at ? `It begins on the next ${options.at}.` : "You can close this page meanwhile.";
+  ask({
+    title: isPossible ? `${verb} ${nodes.join(", then ")}?` : `No host is ${plan.update ? "updated" : "rebooted"}`,
+    text: [isPossible ? when : "", ...notes].join(" "),
+    lines: lines.length ? lines : undefined,
+    submit: isPossible ? verb : undefined,
+    run: () => begin(query({ ...options, nodes: nodes.join(",") })),
+  });
+}
+
 export function askToReboot() {
   ask({
     title: "Reboot the hosts",
     text: "One host after the other moves its running VMs away, reboots, and gets them back.",
+    fields: [{ name: "needed", kind: "check", label: "Only hosts whose updates need it" }, RESTART, STOP],
+    submit: "Show the plan",
+    run({ needed, restart, stop }) {
+      const options = { if_needed: needed && "true", restart: restart && "true", stop: stop && "true" };
+      return planTurns("Reboot", options, (rest) => send("POST", `/cluster/reboot${rest}`));
+    },
+  });
+}
+
+export function askToUpdate() {
+  ask({
+    title: "Update the hosts",
+    text: "One host after the other upgrades its packages, waifud included, while its guests run.",
     fields: [
-      { name: "needed", kind: "check", label: "Only hosts whose updates need it" },
+      { name: "needed", kind: "check", label: "Empty and reboot the hosts that then need it" },
       RESTART,
-      { name: "stop", kind: "check", label: "Let guests that cannot move shut down with their host" },
+      STOP,
+      { name: "at", label: "Begin at", hint: "Such as sun 04:00, in the cluster's time zone. Empty for now." },
     ],
     submit: "Show the plan",
-    async run({ needed, restart, stop }) {
-      const options = { if_needed: needed && "true", restart: restart && "true", stop: stop && "true" };
-      /** @type {Api.Reboot} */
-      const plan = await send("POST", `/cluster/reboot${query({ ...options, dry_run: "true" })}`);
-      const nodes = plan.hosts.map((host) => host.node);
-      /** @type {[Cell, Cell][]} */
-      const lines = [];
-      let isPossible = nodes.length > 0;
-      for (const node of nodes) {
-        const running = store.vms.filter((vm) => vm.node === node && vm.phase === "live" && vm.desired !== "stopped");
-        const plans = await planAll(automaticFirst(running), { restart_if_needed: options.restart });
-        const stay = plans.filter(({ to }) => !to);
-        lines.push([node, `${count(plans.length - stay.length, "VM")} to move`], ...linesOf(stay));
-        isPossible &&= Boolean(stop) || stay.length === 0;
-      }
-      const notes = (plan.notes ?? []).map((note) => `${note}.`);
-      ask({
-        title: isPossible ? `Reboot ${nodes.join(", then ")}?` : "No host is rebooted",
-        text: [isPossible ? "You can close this page meanwhile." : "", ...notes].join(" "),
-        lines: lines.length ? lines : undefined,
-        submit: isPossible ? "Reboot" : undefined,
-        run: () => send("POST", `/cluster/reboot${query({ ...options, nodes: nodes.join(",") })}`),
-      });
+    run({ needed, restart, stop, at }) {
+      const options = { reboot_if_needed: needed && "true", restart: restart && "true", stop: stop && "true", at };
+      return planTurns("Update", options, (rest) => send("POST", `/cluster/update${rest}`));
     },
   });
 }

@@ -87,10 +87,19 @@ async function askToShutDown() {
 
 const hasAdvice = (/** @type {string} */ code) => store.cluster?.advice.some((advice) => advice.code === code);
 
+const cancel = () => send("DELETE", "/cluster/reboot");
+
+/** @returns {Action} */
+export function update() {
+  const reason = whyNoChange("admin");
+  if (hasAdvice("updating")) return { label: "Cancel the update", reason, run: cancel };
+  if (hasAdvice("update_stopped")) return { label: "Dismiss the update", reason, run: cancel };
+  return { label: "Update hosts…", reason, run: async () => (await import("./moves.js")).askToUpdate() };
+}
+
 /** @returns {Action} */
 export function reboot() {
   const reason = whyNoChange("admin");
-  const cancel = () => send("DELETE", "/cluster/reboot");
   if (hasAdvice("rebooting")) return { label: "Cancel the reboot", reason, run: cancel };
   if (hasAdvice("reboot_stopped")) return { label: "Dismiss the reboot", reason, run: cancel };
   return { label: "Reboot hosts…", reason, run: async () => (await import("./moves.js")).askToReboot() };

@@ -5,7 +5,7 @@ import { isByRule, ownInterval, REPLICA, replicaFact } from "../logic/origins.js
 import { interval } from "../logic/replicas.js";
 import { putVm, store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
-import { canFailOver, failOver, hasReplica, isOnCeph } from "./failover.js";
+import { canFailOver, failOver, hasReplica, isAllShared } from "./failover.js";
 import { otherNodes } from "./moves.js";
 import { forEach, nameOrCount } from "./vms.js";
 
@@ -122,7 +122,7 @@ function askToDeleteReplicas(vms) {
 /** @param {readonly Vm[]} vms @param {string} [obstacle] why the VMs cannot be changed @returns {Action[]} */
 export function replicaActions(vms, obstacle = "") {
   const reason = whyNoChange("vm") || obstacle;
-  const local = vms.filter((vm) => !isOnCeph(vm));
+  const local = vms.filter((vm) => !isAllShared(vm));
   const replicated = local.filter(hasReplica);
   const set =
     replicated.length === local.length

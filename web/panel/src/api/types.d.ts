@@ -10,7 +10,7 @@ declare namespace Api {
   type App = { "disk_free"?: number; "disk_size"?: number; "health"?: AppHealth; "outside"?: string[]; "services"?: AppService[]; "update"?: AppUpdate };
   type AppHealth = { "problems"?: string[]; "state"?: AppState };
   type AppLine = ({ "text": string; "type": "step" } | { "text": string; "type": "output" } | { "text": string; "type": "warning" } | { "plan": AppPlan; "type": "checked" } | { "text": string; "type": "done" } | { "problem": Problem; "type": "failed"; "unchanged": boolean } | { "type": "other" });
-  type AppPlan = { "changes"?: string[]; "images"?: string[]; "origin"?: string; "paths"?: string[]; "ports"?: string[]; "ports_before"?: string[]; "replaces_images"?: boolean; "warnings"?: string[] };
+  type AppPlan = { "changes"?: string[]; "contexts"?: Record<string, string[]>; "images"?: string[]; "origin"?: string; "paths"?: string[]; "ports"?: string[]; "ports_before"?: string[]; "replaces_images"?: boolean; "warnings"?: string[] };
   type AppRequest = ({ "check": AppUp } | { "up": AppUp } | { "update": { "system"?: boolean; "within"?: number } } | { "rollback": Record<string, unknown> } | { "down": Record<string, unknown> });
   type AppService = { "image"?: string; "name"?: string; "ports"?: string[]; "restarts"?: number; "since"?: Time; "state"?: string };
   type AppState = ("empty" | "starting" | "healthy" | "unhealthy" | "down" | "updating" | "unknown");
@@ -34,7 +34,7 @@ declare namespace Api {
   type CatalogEntry = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "least_disk"?: number; "name": string; "origin": string; "os"?: string; "sha256"?: string; "sums"?: string; "title": string; "url": string; "usable": boolean; "user"?: string };
   type CatalogEntrySet = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "os"?: string; "sha256"?: string; "sums"?: string; "title"?: string; "url": string; "user"?: string };
   type Change = { "field": string; "new"?: string; "old"?: string };
-  type Check = ("quorum" | "clock" | "disk" | "libvirt" | "kvm" | "routes" | "dns" | "certificates" | "versions" | "redis" | "api" | "apparmor" | "apps" | "backup_coverage" | "backup_schedules" | "backups" | "consensus" | "cpu" | "devices" | "disks" | "domains" | "emulation" | "expiry" | "failover" | "fence" | "files" | "firewall" | "forwards" | "guest_network" | "mesh" | "node" | "nodes" | "older_state" | "open_forwards" | "overcommit" | "packages" | "panel" | "periodic_work" | "placement" | "pools" | "replicas" | "retention" | "rules" | "safety" | "sso" | "start_order" | "systemd" | "templates" | "time_zone" | "vms" | "other");
+  type Check = ("quorum" | "clock" | "disk" | "libvirt" | "kvm" | "routes" | "dns" | "certificates" | "versions" | "redis" | "api" | "apparmor" | "apps" | "backup_coverage" | "backup_schedules" | "backups" | "consensus" | "cpu" | "devices" | "disks" | "domains" | "drives" | "emulation" | "expiry" | "failover" | "fence" | "files" | "firewall" | "forwards" | "guest_network" | "mesh" | "node" | "nodes" | "older_state" | "open_forwards" | "overcommit" | "packages" | "panel" | "periodic_work" | "placement" | "pools" | "replicas" | "retention" | "rules" | "safety" | "sso" | "start_order" | "systemd" | "templates" | "time_zone" | "updates" | "vms" | "other");
   type CloudDefaults = { "user_data"?: UserData; "vendor_data"?: UserData };
   type CloudInit = { "datasource"?: Datasource; "imds"?: Imds; "network_config"?: UserData; "ssh_keys"?: string[]; "user_data"?: UserData };
   type CloudInitSaved = { "generation": number; "instance_id"?: string; "warnings"?: string[] };
@@ -50,6 +50,9 @@ declare namespace Api {
   type DiskFile = { "format": DiskFormat; "length": number; "size": number };
   type DiskFormat = ("raw" | "qcow2" | "vmdk");
   type Domain = { "changes": string[]; "cpus": number; "disks": string[]; "losses": string[]; "memory": number; "name": string; "node": string; "obstacles": string[]; "running": boolean; "uuid": string; "vm"?: string };
+  type Drive = (DriveReading & { "devices"?: string[]; "model": string; "name": string; "node": string; "pools"?: string[]; "serial"?: string; "size"?: number });
+  type DriveHealth = ("ok" | "warning" | "degraded" | "failing" | "unknown");
+  type DriveReading = { "asleep"?: boolean; "health": DriveHealth; "temperature"?: number; "wear"?: number; "why"?: string };
   type Effect = { "changes": Change[]; "kind": EventKind; "subject": Subject; "text"?: string };
   type Event = { "actor": Actor; "at": Time; "changes": Change[]; "command"?: string; "id": string; "kind": EventKind; "person"?: string; "subject": Subject; "text"?: string };
   type EventKind = ("created" | "changed" | "deleting" | "deleted" | "started" | "stopped" | "crashed" | "failed" | "opened");
@@ -74,7 +77,8 @@ declare namespace Api {
   type History = { "more"?: string; "objects": ObjectHistory[] };
   type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "labels"?: Record<string, string>; "node": string; "path"?: string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
   type HostDisks = { "disks": HostDisk[]; "silent": string[] };
-  type HostPower = { "boot": string; "going_down": boolean; "may_power_off": boolean; "may_reboot": boolean; "needs_reboot"?: string };
+  type HostPower = { "boot": string; "going_down": boolean; "may_power_off": boolean; "may_reboot": boolean; "may_update"?: boolean; "needs_reboot"?: string };
+  type HostUpdate = { "begins_at"?: Time; "reboot_if_needed": boolean };
   type HttpsCas = { "current": string; "next"?: string };
   type ImageFormat = ("qcow2" | "raw" | "iso");
   type Imds = ("any" | "v2");
@@ -105,7 +109,7 @@ declare namespace Api {
   type NetRulesChange = { "add"?: NetRuleSpec[]; "delete"?: string[] };
   type NetRulesChanged = { "notes": string[]; "opened"?: string[]; "rules": NetRule[] };
   type NetStorage = { "addresses": string[]; "exceptions": StorageException[]; "storage": string };
-  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_features"?: string; "cpu_model"?: string; "devices"?: Device[]; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "overcommit"?: Overcommit; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number; "vms_staying"?: number; "witness"?: boolean };
+  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_features"?: string; "cpu_model"?: string; "devices"?: Device[]; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "overcommit"?: Overcommit; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "updates"?: Updates; "used"?: NodeUsage; "version"?: string; "vms": number; "vms_staying"?: number; "witness"?: boolean };
   type NodeEvidence = { "node": string; "reason": string };
   type NodeFind = { "address": string };
   type NodeFound = { "address": string; "name": string };
@@ -131,11 +135,12 @@ declare namespace Api {
   type Placement = { "node": string; "reason": string; "rejected": NodeEvidence[]; "tie"?: boolean };
   type PlacementPreview = { "cpus"?: number; "disk": number; "hardware"?: Hardware; "memory"?: number; "placement": Placement; "template": TemplateRef; "warnings"?: string[] };
   type PlanPart = { "lines": string[]; "title": string };
-  type Pool = { "allocated": number; "capacity": number; "free"?: number; "health": string; "kind": string; "name": string; "size"?: number };
+  type Pool = { "allocated": number; "capacity": number; "free"?: number; "health": string; "kind": string; "name": string; "size"?: number; "source"?: string };
+  type PoolTrial = { "files": number; "first_file"?: string; "free"?: number; "is_open": boolean; "obstacle"?: string };
   type Problem = { "code": ProblemCode; "detail": string; "errors"?: FieldError[]; "nodes"?: NodeEvidence[]; "remedy"?: string; "request_id"?: string; "status": number; "title": string; "type": string };
-  type ProblemCode = ("invalid" | "unsupported_media" | "too_large" | "no_such_endpoint" | "unauthenticated" | "not_allowed" | "no_such_vm" | "no_such_template" | "no_such_version" | "no_such_node" | "no_such_token" | "no_such_peer" | "name_taken" | "version_exists" | "in_use" | "being_deleted" | "protected" | "not_running" | "stale" | "key_reused" | "no_node_fits" | "exhausted" | "last_node" | "bad_image" | "checksum_mismatch" | "download_failed" | "url_not_allowed" | "disk_full" | "no_quorum" | "no_leader_yet" | "outcome_unknown" | "node_unreachable" | "timed_out" | "too_many_requests" | "busy" | "clock_skew" | "halted" | "not_initialised" | "no_such_task" | "no_such_rule" | "no_such_forward" | "no_such_object" | "no_such_snapshot" | "no_such_backup" | "too_many_snapshots" | "pool_full" | "not_now" | "backup_failed" | "internal" | "other");
+  type ProblemCode = ("invalid" | "unsupported_media" | "too_large" | "no_such_endpoint" | "unauthenticated" | "not_allowed" | "no_such_vm" | "no_such_template" | "no_such_version" | "no_such_node" | "no_such_token" | "no_such_peer" | "name_taken" | "version_exists" | "in_use" | "being_deleted" | "protected" | "not_running" | "stale" | "key_reused" | "no_node_fits" | "exhausted" | "last_node" | "bad_image" | "checksum_mismatch" | "download_failed" | "url_not_allowed" | "disk_full" | "no_quorum" | "no_leader_yet" | "outcome_unknown" | "node_unreachable" | "timed_out" | "too_many_requests" | "busy" | "clock_skew" | "halted" | "not_initialised" | "no_such_task" | "no_such_rule" | "no_such_forward" | "no_such_object" | "no_such_snapshot" | "no_such_backup" | "too_many_snapshots" | "pool_full" | "not_now" | "backup_failed" | "app_failed" | "internal" | "other");
   type Protection = { "max_loss"?: number; "protected": boolean; "silenced"?: string; "since"?: Time; "why"?: string };
-  type Reboot = { "hosts": RebootHost[]; "id"?: string; "notes"?: string[]; "stopped"?: string };
+  type Reboot = { "hosts": RebootHost[]; "id"?: string; "notes"?: string[]; "stopped"?: string; "update"?: HostUpdate };
   type RebootHost = { "node": string; "phase": string; "reason"?: string };
   type RecoverySheet = { "ca"?: string; "location": string; "password"?: string; "region"?: string; "secret"?: string; "user"?: string };
   type Refreshed = { "changed": boolean; "newest": TemplateVersion };
@@ -171,7 +176,7 @@ declare namespace Api {
   type StorageException = { "labels"?: Record<string, string>; "vm"?: string; "vms": string[] };
   type StorageExceptionChange = { "labels"?: Record<string, string>; "open": boolean; "storage": string; "vm"?: string };
   type Subject = ({ "kind": "cluster" } | { "id": string; "kind": "node"; "name": string } | { "id": string; "kind": "vm"; "name": string } | { "kind": "template"; "name": string } | { "id": string; "kind": "token" } | { "kind": "peer"; "name": string });
-  type Survivor = ("ceph" | "replica" | "backup");
+  type Survivor = ("ceph" | "nfs" | "replica" | "backup");
   type Task = { "detail": string; "done"?: number; "ended_at"?: Time; "error"?: string; "id": string; "kind": string; "log"?: TaskLine[]; "node": string; "object": string; "paused_ms"?: number; "result"?: string; "started_at": Time; "started_by"?: string; "total"?: number };
   type TaskLine = { "at": Time; "text": string };
   type Template = { "keep"?: number; "manual_refresh"?: boolean; "name": string; "sums"?: string; "upstream"?: string; "versions": TemplateVersion[] };
@@ -181,6 +186,7 @@ declare namespace Api {
   type TemplateVersion = { "added_at": Time; "arch"?: string; "firmware"?: string; "format": ImageFormat; "least_cpu"?: string; "nodes": string[]; "only_for"?: Record<string, string>; "os"?: string; "reserved_until"?: Time; "sha256": string; "sha512"?: string; "size": number; "template": string; "url"?: string; "user"?: string; "version": string; "virtual_size": number; "vms": number; "warnings"?: string[] };
   type Time = string;
   type Unrecorded = { "has": string; "id": string; "ip": string; "name": string; "node": string };
+  type Updates = { "kept_back"?: number; "kept_packages"?: string[]; "needs_reboot"?: string; "packages"?: string[]; "pending"?: number; "problem"?: string; "security"?: number };
   type UploadImport = { "choices"?: ImportChoices; "uploads": string[]; "without_disks"?: string[] };
   type Uploaded = { "id": string };
   type UsageHistory = { "interval_seconds": number; "samples": UsageSample[] };

@@ -1,5 +1,5 @@
 // Apps: the requests that their forms stand for, and their states and updates in words.
-import { age, sentence, word } from "./format.js";
+import { age, base64, sentence, word } from "./format.js";
 import { lines, parseLabels, words } from "./labels.js";
 import { inGib } from "./splits.js";
 import { APP_TEMPLATE } from "./templates.js";
@@ -18,6 +18,10 @@ export const emptyApp = () => ({
   ports: "",
   variables: "",
   volumes: "",
+  registry: "",
+  user: "",
+  password: "",
+  insecure: false,
   memory: "",
   disk: "",
   at: "",
@@ -45,6 +49,14 @@ function composeOf(draft) {
   return `${JSON.stringify(file, null, 2).replaceAll("$", () => "$$")}\n`;
 }
 
+/** @param {AppDraft} draft @returns {Api.AppUp["registries"]} */
+function registriesOf({ registry, user, password, insecure }) {
+  const host = registry.trim();
+  if (!host && (user || password || insecure)) throw new Error("the private registry has no host");
+  const login = new TextEncoder().encode(`${user.trim()}:${password}`);
+  return host ? { [host]: { auth: user || password ? base64(login) : undefined, insecure } } : undefined;
+}
+
 /** Throws if the draft has a mistake that the server could not report. @param {AppDraft} draft */
 export function appRequests(draft) {
   const isFile = draft.source === "file";
@@ -59,7 +71,7 @@ export function appRequests(draft) {
     disks: draft.disk.trim() ? { data: inGib(draft.disk) } : undefined,
     labels: parseLabels(draft.labels),
   };
-  return { vm, up: { files, origin: ORIGIN, at: draft.at.trim() || undefined } };
+  return { vm, up: { files, origin: ORIGIN, at: draft.at.trim() || undefined, registries: registriesOf(draft) } };
 }
 
 /** The paths of a stack's Compose files and variables. @param {Api.AppUp} up */

@@ -38,8 +38,8 @@ export function failoverText({ from, to, owner_answers, at, silent_since, undone
   if (owner_answers)
     return `Moves to ${to} with a restart. Nothing is lost: ${from} answers, and stops the guest first.`;
   if (still_runs)
-    return `Goes to ${to}. Its guest still reaches Ceph, or did within the last half minute. Lost: what is in that guest's memory.`;
-  if (on_ceph) return `Goes to ${to}. No completed write is lost: its disks are on Ceph.`;
+    return `Goes to ${to}. Its guest still reaches its pool, or did within the last half minute. Lost: what is in that guest's memory.`;
+  if (on_ceph) return `Goes to ${to}. No completed write is lost: its disks are in a shared pool.`;
   const lost = silent_since
     ? `the writes of the ${age(at, Date.parse(silent_since))} until ${from} fell silent, and any since`
     : "the writes since then";

@@ -92,3 +92,6 @@ export function sizeValue(text, present = 0) {
   const [, number, unit] = /^\+\s*(\d+(?:\.\d+)?)\s*([KMGT])i?B?$/i.exec(text) ?? [];
   return unit ? present + Math.round(Number(number) * 1024 ** " KMGT".indexOf(unit.toUpperCase())) : text;
 }
+
+/** @param {Uint8Array} bytes */
+export const base64 = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));

@@ -1,8 +1,6 @@
 // Creates a WireGuard key pair. Web Crypto has X25519 only in recent browsers.
 import { x25519 } from "@noble/curves/ed25519.js";
-
-/** @param {Uint8Array} bytes */
-const base64 = (bytes) => btoa(String.fromCharCode(...bytes));
+import { base64 } from "./format.js";
 
 export function newKeyPair() {
   const secret = x25519.utils.randomSecretKey();

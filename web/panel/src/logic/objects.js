@@ -41,7 +41,9 @@ export const descriptionOf = (kind) => plain(schemaOf(kind).description);
 /** A field as people read it: `client_id` becomes "Client ID". The key in `labels.KEY` stays. @param {string} field */
 export const labelOf = (field) =>
   field.replace(/^\w+/, (name) =>
-    word(name).replace(/\b(ca|cpu|id|ip|os|pci|sha|uri|url|usb|vm)(?=s?\b|\d)/gi, (short) => short.toUpperCase()),
+    word(name).replace(/\b(ca|cpu|id|ip|nfs|os|pci|sha|uri|url|usb|vm|zfs)(?=s?\b|\d)/gi, (short) =>
+      short.toUpperCase(),
+    ),
   );
 
 /** The alternatives of a schema, each with one type, without `null`. @param {Schema} schema @param {Schema} root @returns {Schema[]} */

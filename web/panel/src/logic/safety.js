@@ -7,7 +7,7 @@ import { age, localTimes, sentence, word } from "./format.js";
 /** @type {Record<string, string>} */
 const SHAPES = { short: "failed", healing: "busy", none: "off", safe: "running" };
 /** From the greatest loss to the least. */
-const SURVIVORS = [undefined, "backup", "replica", "ceph"];
+const SURVIVORS = [undefined, "backup", "replica", "nfs", "ceph"];
 
 /** @param {string} state @returns {Piece} */
 export const stateBadge = (state) => ({ shape: SHAPES[state] ?? "silent", text: word(state) });
@@ -30,6 +30,7 @@ export const stateCounts = (lines) =>
 /** @param {Api.VmSafety} line @param {number} now */
 export function lossText({ survives_in, loses_since }, now) {
   if (!survives_in) return "everything";
+  if (survives_in === "nfs") return "nothing (NFS)";
   return survives_in === "ceph" ? "nothing (Ceph)" : `${age(loses_since, now)} (${survives_in})`;
 }
 

@@ -62,7 +62,7 @@ export const GROUPS = {
       () => ({ split: listOf(["disk", "cd", "network"], { disk: "Disk", cd: "CD", network: "Network" }) }),
     ],
     failover: [
-      "Automatic starts it elsewhere when its node is lost. That needs Ceph, or a replica, which loses the last writes.",
+      "Automatic starts it elsewhere when its node is lost. That needs Ceph, NFS, or a replica, which loses the last writes.",
       () => oneOf(Object.keys(FAILOVER), FAILOVER),
     ],
     max_loss: [

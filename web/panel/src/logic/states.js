@@ -89,6 +89,20 @@ export function nodeState(node, now) {
   return node.cordoned ? { shape: "off", text: "Cordoned" } : { shape: "running", text: "Alive" };
 }
 
+/** @param {ClusterNode} node */
+export function updatesText({ updates }) {
+  if (!updates) return "";
+  const { pending, security, kept_back, problem, needs_reboot } = updates;
+  const counts = [
+    pending && `${pending} pending`,
+    security && `${security} for security`,
+    kept_back && `${kept_back} kept back`,
+  ];
+  return (
+    [...counts, problem && "apt needs attention", needs_reboot && "needs a reboot"].filter(Boolean).join(", ") || "None"
+  );
+}
+
 /** Without a quorum, the last known leader leads nothing. @param {ClusterNode} node @param {Api.ClusterStatus | undefined} cluster */
 export const roleText = ({ role }, cluster) => word(role === "leader" && !cluster?.quorum ? "voter" : role);
 

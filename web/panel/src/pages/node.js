@@ -1,4 +1,4 @@
-// One node: its VMs, checks, pools, devices and facts.
+// One node: its VMs, checks, pools, drives, devices and facts.
 import { restoreLost } from "../actions/backups/lost.js";
 import { acknowledge } from "../actions/checks.js";
 import { canFailOver, failOver } from "../actions/failover.js";
@@ -9,7 +9,7 @@ import { onNode, vmsWith } from "../logic/addresses.js";
 import { moment, sizeOf, word } from "../logic/format.js";
 import { LABELS_HINT, labelPatch, labelsText, parseLabels } from "../logic/labels.js";
 import { memo } from "../logic/memo.js";
-import { nodeState, roleText } from "../logic/states.js";
+import { nodeState, roleText, updatesText } from "../logic/states.js";
 import { resource } from "../store/resource.js";
 import { route } from "../store/route.js";
 import { store, whyNoChange, whyNotAllowed } from "../store/store.js";
@@ -21,6 +21,7 @@ import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
 import html from "./node.html";
 import { addDevice, deviceTable } from "./node-devices.js";
+import { driveTable } from "./node-drives.js";
 import { evacuationProgress, replicaTable, vmTable } from "./node-vms.js";
 
 /** @type {Record<string, Piece>} */
@@ -87,6 +88,11 @@ function facts(node) {
     ["Panel", { text: `Open on ${node.name}`, href: onNode(node, "/") }],
     ["Version", node.version],
     ["Needs version", node.needs_version ?? ""],
+    ["Updates", updatesText(node)],
+    ["Packages to update", node.updates?.packages?.join(", ") ?? ""],
+    ["Needs a reboot", node.updates?.needs_reboot ?? ""],
+    ["Kept back", node.updates?.kept_packages?.join(", ") ?? ""],
+    ["apt says", node.updates?.problem ?? ""],
     ...(node.witness ? [] : hostFacts(node)),
     ["Labels", { text: labelsText(node.labels, ", ") || "None", class: "clamp" }],
     ["Joined", moment(node.joined_at, store.now)],
@@ -171,6 +177,7 @@ export default view(html, (life) => {
     vmsLink: () => vmsWith("node", route.parts[1]),
     addDevice,
     devices: deviceTable(node),
+    drives: driveTable(life, node),
     facts: factList(() => facts(node())),
     pools: table({
       caption: "Pools",
@@ -187,7 +194,7 @@ export default view(html, (life) => {
             text: health === "ok" ? "Fine" : word(health),
           }),
         },
-        { title: "Kind", cell: (pool) => pool.kind },
+        { title: "Kind", cell: (pool) => pool.source ?? pool.kind },
         { title: "Allocated", class: "num", isLabelled: true, cell: allocation },
         { title: "Used", class: "num", isLabelled: true, cell: (pool) => poolUse([pool]) },
       ],

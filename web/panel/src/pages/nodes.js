@@ -1,8 +1,8 @@
 // The list of nodes, and how to add one.
-import { cordon, reboot, shutdown } from "../actions/nodes.js";
+import { cordon, reboot, shutdown, update } from "../actions/nodes.js";
 import { send } from "../api/client.js";
 import { shellWord } from "../logic/recipe.js";
-import { quorumText } from "../logic/states.js";
+import { quorumText, updatesText } from "../logic/states.js";
 import { store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { nodeTable } from "../ui/node-table.js";
@@ -25,6 +25,7 @@ export default view(html, () => ({
     reason: whyNoChange("admin"),
     run: async () => (await import("../actions/objects.js")).askToEdit("cluster"),
   }),
+  update,
   reboot,
   shutdown,
   quorum: () => quorumText(store.nodes, store.cluster?.quorum ?? false),
@@ -32,6 +33,7 @@ export default view(html, () => ({
     columns: [
       { title: "Address", class: "wide", cell: (node) => node.address },
       { title: "Version", class: "wide", cell: (node) => node.version },
+      { title: "Updates", class: "wide", cell: updatesText },
     ],
     actions: (node) => (node.witness ? [] : [cordon(node)]),
   }),

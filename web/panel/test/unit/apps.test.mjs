@@ -45,6 +45,15 @@ test("named volumes are declared, and a port alone keeps its number", () => {
   assert.deepEqual(file.services.app.ports, ["80:80", "53:53/udp", "81:80", "90-92:90-92"]);
 });
 
+test("a private registry gets Docker's form of a login", () => {
+  const registries = (fields) => requests({ compose: "x", ...fields }).up.registries;
+  assert.equal(registries({}), undefined);
+  assert.deepEqual(registries({ registry: " nas:5000 ", user: "a", password: "ä:€" }), {
+    "nas:5000": { auth: Buffer.from("a:ä:€").toString("base64"), insecure: false },
+  });
+  assert.throws(() => registries({ password: "secret" }), /has no host/);
+});
+
 test("mistakes are reported without the text of a variable", () => {
   assert.throws(() => requests({ image: "x" }), /“Compose file” is empty/);
   assert.throws(() => composeOf({ image: " " }), /“Image” is empty/);

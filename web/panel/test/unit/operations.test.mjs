@@ -15,6 +15,7 @@ const NOT_CALLED = {
   "the lists already contain each entry": ["GET /backups/{id}", "GET /net/peers/{name}", "GET /tasks/{id}"],
   "a browser cannot convert disks, so it uses /imports/uploads": ["POST /imports", "POST /imports/preview"],
   "nodes ask each other this before they add a forward": ["GET /net/obstacle"],
+  "nodes ask each other this before they change a pool": ["POST /nodes/{name}/pools/{pool}/trial"],
   "the plans and the cluster's advice already say this": ["GET /cluster/reboot", "GET /nodes/{name}/power"],
   "the side of waifuctl in a login that the panel approves": ["POST /sign-in/codes", "POST /sign-in/codes/poll"],
   "a browser has no SSH client; it has the console": ["POST /vms/{name}/shell"],

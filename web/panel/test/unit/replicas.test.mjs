@@ -1,9 +1,9 @@
 // The texts for replicas, failovers and their events.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { hasAllDisksOnCeph } from "../../src/logic/ceph.js";
 import { failoverText } from "../../src/logic/consequences.js";
 import { interval, protectionText, replicaText } from "../../src/logic/replicas.js";
+import { hasAllDisksShared } from "../../src/logic/shared-pools.js";
 
 const time = (seconds) => new Date(seconds * 1000).toISOString();
 
@@ -35,8 +35,8 @@ test("a plan says how much is lost", () => {
 
 test("a plan on Ceph loses only a running guest's memory", () => {
   const text = (fields) => failoverText({ from: "n1", to: "n2", undone: [], on_ceph: true, ...fields }, 0);
-  assert.equal(text({}), "Goes to n2. No completed write is lost: its disks are on Ceph.");
-  assert.match(text({ still_runs: true }), /still reaches Ceph.*Lost: what is in that guest's memory/);
+  assert.equal(text({}), "Goes to n2. No completed write is lost: its disks are in a shared pool.");
+  assert.match(text({ still_runs: true }), /still reaches its pool.*Lost: what is in that guest's memory/);
   assert.match(text({ still_runs: true, owner_answers: true }), /Nothing is lost: n1 answers/);
 });
 
@@ -51,7 +51,7 @@ test("a VM is on Ceph only with all its disks", () => {
     },
     { name: "n2", pools: [{ name: "big", kind: "zfs" }] },
   ];
-  const isOn = (fields) => hasAllDisksOnCeph({ node: "n1", pool: "big", ...fields }, nodes);
+  const isOn = (fields) => hasAllDisksShared({ node: "n1", pool: "big", ...fields }, nodes);
   assert.ok(isOn({}));
   assert.ok(isOn({ disk_pools: { a: "big" } }));
   for (const fields of [{ pool: undefined }, { disk_pools: { a: "default" } }, { node: "n2" }, { node: "gone" }])

@@ -1,7 +1,10 @@
 //! Calls the program of an app's guest. A guest is not trusted, so the time and the size of its answers are limited.
 
-use super::{Job, refusal};
-use crate::{app::App, problem::Failure};
+use super::Job;
+use crate::{
+    app::App,
+    problem::{Failure, conflict},
+};
 use futures::StreamExt as _;
 use serde::{Deserialize, de::DeserializeOwned};
 use std::time::Duration;
@@ -19,6 +22,8 @@ use waifud_model::{
 
 /// How long a guest may take to boot, and a verb that waits for nothing else to end. An emulated guest on a busy host needs it.
 pub(super) const SOON: Duration = Duration::from_mins(10);
+/// How long pulling and building may take.
+const FETCH_WITHIN: Duration = Duration::from_hours(4);
 pub(super) const ASK_AGAIN: Duration = Duration::from_millis(500);
 const ANSWER_MAX: usize = 1 << 20;
 /// The lines of a job wait in memory for a slow client.
@@ -48,13 +53,13 @@ impl GuestError {
         match self {
             Self::Agent(AgentError::Absent | AgentError::Silent | AgentError::Unanswered) => {
                 let remedy = format!("its console may say why: waifuctl logs {name}");
-                refusal(ProblemCode::NotRunning, format!("the guest of {name} does not answer"), remedy)
+                conflict(ProblemCode::NotRunning, format!("the guest of {name} does not answer"), remedy)
             }
             Self::Agent(error) => Failure::Agent { vm: name.clone(), error },
             Self::Refused(Refused { error, remedy }) => {
                 let remedy = remedy.unwrap_or_else(|| "waifuctl compose ps -n NAME".to_owned());
                 let words = plain(&remedy).split(' ').map(|word| with_name(word, vm)).collect::<Vec<_>>();
-                refusal(ProblemCode::Invalid, plain(&error), words.join(" "))
+                conflict(ProblemCode::AppFailed, plain(&error), words.join(" "))
             }
         }
     }
@@ -166,6 +171,19 @@ impl Job {
         let task = self.task.clone();
         let ended = task.cancellable(self.call(words, None, within)).await;
         ended.unwrap_or_else(|_| Err(GuestError::refused("the task was cancelled")))
+    }
+
+    /// The same for a verb that pulls and builds images.
+    pub(super) async fn download<T: DeserializeOwned>(&mut self, verb: &str) -> Result<T, Failure> {
+        self.call_long(&[verb], FETCH_WITHIN).await.map_err(|mut error| {
+            let outside = self.vm.spec.outside;
+            if let GuestError::Refused(Refused { remedy: Some(remedy), .. }) = &mut error
+                && !outside.is_all()
+            {
+                *remedy += &format!(". It has --outside {outside}, and a registry in the LAN needs --outside all");
+            }
+            error.about(&self.vm)
+        })
     }
 
     /// The same for a short verb without a result.

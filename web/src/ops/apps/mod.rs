@@ -18,10 +18,9 @@ use super::{console_open, vm_change::about};
 use crate::{
     app::{App, request_id},
     caller::Caller,
-    problem::Failure,
+    problem::{Failure, conflict},
 };
 use futures::{StreamExt as _, stream::BoxStream};
-use std::time::Duration;
 use tokio::sync::mpsc;
 use waifud_api::{
     app::{AppLine, AppRequest, HEALTHY_WITHIN},
@@ -36,8 +35,6 @@ use waifud_tasks::{Kind, Object, Task};
 
 /// The longest time to become healthy that a request may ask for, in seconds.
 const WITHIN_MAX: u32 = 86_400;
-/// How long pulling and building may take.
-const FETCH_WITHIN: Duration = Duration::from_hours(4);
 
 /// One piece of work on a stack. An app has one at a time.
 struct Job {
@@ -98,11 +95,7 @@ fn check_is_app(Vm { name, spec, .. }: &Vm) -> Result<(), Failure> {
     if spec.hardware.is_app {
         return Ok(());
     }
-    Err(refusal(ProblemCode::InUse, format!("{name} is a VM, but no app"), "give the app another name, with -n NAME"))
-}
-
-fn refusal(code: ProblemCode, detail: String, remedy: impl Into<String>) -> Failure {
-    ControlError::Conflict { code, detail, remedy: remedy.into() }.into()
+    Err(conflict(ProblemCode::InUse, format!("{name} is a VM, but no app"), "give the app another name, with -n NAME"))
 }
 
 impl Job {
@@ -114,7 +107,7 @@ impl Job {
     ) -> Result<(Self, mpsc::UnboundedReceiver<AppLine>), Failure> {
         if !app.apps.busy.lock().insert(vm.id) {
             let detail = format!("other work on the stack of {} is running", vm.name);
-            return Err(refusal(ProblemCode::InUse, detail, "wait for its end; waifuctl task list shows it"));
+            return Err(conflict(ProblemCode::InUse, detail, "wait for its end; waifuctl task list shows it"));
         }
         let task =
             app.tasks.begin(Kind::App, Object::Vm(vm.id), detail, Author::once(app, caller.actor.clone()).person());
@@ -122,7 +115,11 @@ impl Job {
         Ok((Self { app: app.clone(), caller, vm, task, client, lines: 0, has_changed: false }, lines))
     }
 
-    async fn end(self, ended: Result<String, Failure>) {
+    async fn end(mut self, mut ended: Result<String, Failure>) {
+        // A move or a deletion cancels the task.
+        if ended.is_err() && self.task.is_cancelled() {
+            ended = self.reread().await.and(ended);
+        }
         let ended = ended.map_err(|failure| failure.problem());
         self.task.end(ended.as_ref().err().map(|problem| problem.detail.clone()));
         // Lists then have the result when the client asks for them.
@@ -165,8 +162,14 @@ impl Job {
         let now = self.app.consensus.read(move |view| view.vm(id)).await?;
         self.vm = now.filter(|vm| vm.node == me && vm.phase == Phase::Live).ok_or_else(|| {
             let name = &self.vm.name;
-            let detail = format!("{name} has moved or was deleted; its new node finishes an update");
-            refusal(ProblemCode::Stale, detail, format!("waifuctl compose ps -n {name}"))
+            let detail = format!(
+                "{name} has moved or was deleted; if an update had stopped the stack, the new node finishes it"
+            );
+            conflict(
+                ProblemCode::Stale,
+                detail,
+                format!("repeat the command, unless waifuctl compose ps -n {name} shows its result"),
+            )
         })?;
         Ok(())
     }

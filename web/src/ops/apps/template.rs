@@ -2,15 +2,12 @@
 //!
 //! The VM has an expiry, so an interrupted build leaves nothing.
 
-use super::{
-    guest::{GuestError, execute},
-    refusal,
-};
+use super::guest::{GuestError, execute};
 use crate::{
     app::App,
     caller::Caller,
     ops::vm_create,
-    problem::Failure,
+    problem::{Failure, conflict},
     request::{
         extract::Unchecked,
         forward::{ANSWER_MAX, HOPS},
@@ -42,7 +39,7 @@ use waifud_control::{
     },
 };
 use waifud_model::{
-    app::{TEMPLATE, is_template},
+    app::{TEMPLATE, TEMPLATES, is_template},
     command::Command,
     expiry::Life,
     hardware::Firmware,
@@ -190,7 +187,7 @@ fn failed(why: &str) -> Failure {
         "VMs must reach Debian's mirrors. Or build it on a Debian machine: sh /usr/share/waifud/appliance/build.sh \
          apps.qcow2 && waifuctl template add {TEMPLATE} --file apps.qcow2"
     );
-    refusal(ProblemCode::DownloadFailed, format!("could not build the template {TEMPLATE}: {why}"), remedy)
+    conflict(ProblemCode::DownloadFailed, format!("could not build the template {TEMPLATE}: {why}"), remedy)
 }
 
 /// The request for the throw-away VM. Adds its template if that is missing.
@@ -292,11 +289,11 @@ pub(super) async fn maintain(app: App) {
 }
 
 async fn rebuild(app: &App) -> Result<(), Failure> {
-    let mut all = app.consensus.read(|view| view.all_template_settings()).await?;
-    all.retain(|settings| settings.auto_refresh && is_template(&settings.template));
-    for settings in all {
-        if last_build(app, &settings.template).await?.is_some_and(|(_, at)| app.clock.now().since(at) >= REBUILD_AFTER)
-        {
+    for template in TEMPLATES.into_iter().filter_map(|name| name.parse().ok()) {
+        let is_old =
+            last_build(app, &template).await?.is_some_and(|(_, at)| app.clock.now().since(at) >= REBUILD_AFTER);
+        let settings = app.consensus.read(move |view| view.template_settings(&template)).await?;
+        if is_old && settings.auto_refresh {
             build(app, (&Caller::of_node(app.node), &Author::node(app)), settings.template, None, false).await?;
         }
     }

@@ -1,7 +1,10 @@
 //! Brings a stack up or down, and makes its forwards match its ports.
 
-use super::{FETCH_WITHIN, Job, guest::SOON, refusal, update};
-use crate::{ops::forward, problem::Failure};
+use super::{Job, guest::SOON, update};
+use crate::{
+    ops::forward,
+    problem::{Failure, conflict},
+};
 use serde::{Serialize, de::IgnoredAny};
 use std::time::Duration;
 use waifud_api::{
@@ -114,7 +117,7 @@ pub(super) async fn check(job: &mut Job, files: &AppUp) -> Result<(AppPlan, Forw
     let mut plan = plan.map_err(|error| error.about(&job.vm))?;
     if plan.ports.len().max(plan.ports_before.len()) > PORTS_MAX {
         let detail = format!("the stack publishes more than {PORTS_MAX} ports or ranges");
-        return Err(refusal(ProblemCode::Invalid, detail, "publish ranges, such as 5000-5999:5000-5999"));
+        return Err(conflict(ProblemCode::Invalid, detail, "publish ranges, such as 5000-5999:5000-5999"));
     }
     let mut forwards = ForwardChanges::default();
     if job.vm.spec.hardware.cluster_card {
@@ -134,7 +137,7 @@ pub(super) async fn run(job: &mut Job, files: &AppUp, within: u32) -> Result<Str
     let (plan, ForwardChanges { add: new, delete: old }) = check(job, files).await?;
     if !plan.changes.is_empty() {
         job.step("getting the images");
-        job.call_long::<IgnoredAny>(&["fetch"], FETCH_WITHIN).await.map_err(|error| error.about(&job.vm))?;
+        job.download::<IgnoredAny>("fetch").await?;
     }
     if plan.replaces_images {
         // Changing a tag is how most people update, so `rollback` undoes that too.

@@ -10,9 +10,8 @@
 //! calls [`finish`] if the record says `trying`, and otherwise `resume`.
 
 use super::{
-    FETCH_WITHIN, Job,
+    Job,
     guest::{ASK_AGAIN, GuestError, SOON, plain},
-    refusal,
 };
 use crate::{
     app::App,
@@ -20,7 +19,7 @@ use crate::{
         snapshots,
         vm_change::{about, fresh_image},
     },
-    problem::Failure,
+    problem::{Failure, conflict},
     request::conditional::IfMatch,
 };
 use serde::{Deserialize, de::IgnoredAny};
@@ -39,7 +38,7 @@ use waifud_model::{
     name::VmName,
     reject::Reject,
     storage::StorageCommand,
-    vm::{ImageRef, Vm},
+    vm::{Desired, ImageRef, Vm},
 };
 
 /// How long after its snapshot an update is rolled back only because the guest is silent.
@@ -48,6 +47,9 @@ const SILENT_AT_MOST: Duration = Duration::from_mins(30);
 #[derive(Deserialize)]
 struct Pulled {
     newer: Vec<String>,
+    /// Docker's networks that clients reach although the ports are closed.
+    #[serde(default)]
+    open: Vec<String>,
 }
 
 pub(super) async fn run(job: &mut Job, system: bool, within: u32) -> Result<String, Failure> {
@@ -56,35 +58,38 @@ pub(super) async fn run(job: &mut Job, system: bool, within: u32) -> Result<Stri
     let name = job.vm.name.clone();
     if job.vm.open_update().is_some() || status.health.state == AppState::Updating {
         let detail = format!("the last update of {name} was interrupted; its node finishes it first");
-        return Err(refusal(
+        return Err(conflict(
             ProblemCode::InUse,
             detail,
             format!("try again in a minute; waifuctl compose ps -n {name}"),
         ));
     }
     if matches!(status.health.state, AppState::Empty | AppState::Down) {
-        return Err(refusal(ProblemCode::NotRunning, format!("the stack of {name} is not up"), "waifuctl compose up"));
+        return Err(conflict(ProblemCode::NotRunning, format!("the stack of {name} is not up"), "waifuctl compose up"));
     }
     let image = if system { newer_system(job).await? } else { None };
     let obstacle = match status.outside.first() {
         Some(volume) => Some(format!("its volume {} is outside the VM", plain(volume))),
         None => job.vm.spec.protected.then(|| "it is protected".to_owned()),
     };
-    obstacle.iter().for_each(|why| job.warn(format!("{name} will not roll back by itself, because {why}")));
+    let stays = |why: &String| format!("{name} will not roll back by itself, because {why}");
+    obstacle.iter().for_each(|why| job.warn(stays(why)));
 
     job.step("pulling, while the stack runs");
-    let Pulled { newer } = job.call_long(&["pull"], FETCH_WITHIN).await.map_err(|error| error.about(&job.vm))?;
+    let Pulled { newer, open } = job.download("pull").await?;
     if newer.is_empty() && image.is_none() {
         if status.health.state == AppState::Healthy {
             forget_failure(job).await?;
         }
         return Ok(format!("{name} has the newest images{}", if system { " and system" } else { "" }));
     }
+    let exposure = open.first().map(|network| format!("its network {} stays open to clients", plain(network)));
+    exposure.iter().for_each(|why| job.warn(stays(why)));
     job.step("stopping the stack");
     job.has_changed = true;
     let begun = async {
         job.tell("halt").await?;
-        let update = snapshot(job, within, obstacle.is_none()).await?;
+        let update = snapshot(job, within, obstacle.or(exposure).is_none()).await?;
         note(job, &update, UpdatePhase::Trying, String::new()).await.map(|()| update)
     };
     let update = match begun.await {
@@ -94,7 +99,16 @@ pub(super) async fn run(job: &mut Job, system: bool, within: u32) -> Result<Stri
             return job.tell("resume").await.and(Err(failure));
         }
     };
-    finish(job, &update, image).await
+    let ended = finish(job, &update, image).await;
+    if let Err(failure) = &ended
+        && job.reread().await.is_ok()
+        && job.vm.open_update().is_some()
+    {
+        let mut problem = failure.problem();
+        problem.detail += &format!("; the node of {name} finishes the update as soon as it can");
+        return Err(Failure::Forwarded(Box::new(problem)));
+    }
+    ended
 }
 
 /// The newest version of its template, unless it has that.
@@ -218,7 +232,7 @@ async fn trial(job: &mut Job, update: &Update, mut image: Option<ImageRef>) -> R
 async fn go_back(job: &Job, update: &Update) -> Result<Result<(), String>, Failure> {
     let Job { app, vm, .. } = job;
     if !update.rolls_back {
-        return Ok(Err("the VM is protected, or has a volume outside".to_owned()));
+        return Ok(Err("the VM is protected, has a volume outside, or was open to clients".to_owned()));
     }
     let Some(OwnSnapshot { id, disks, shown }) = find(app, vm, update).await? else {
         return Ok(Err("its snapshot is gone".to_owned()));
@@ -236,7 +250,7 @@ async fn go_back(job: &Job, update: &Update) -> Result<Result<(), String>, Failu
 
 async fn fail(job: &Job, update: &Update, phase: UpdatePhase, why: String, remedy: String) -> Result<String, Failure> {
     note(job, update, phase, why.clone()).await?;
-    Err(refusal(ProblemCode::Invalid, format!("the update of {} has failed: {why}", job.vm.name), remedy))
+    Err(conflict(ProblemCode::AppFailed, format!("the update of {} has failed: {why}", job.vm.name), remedy))
 }
 
 pub(super) async fn find(app: &App, vm: &Vm, update: &Update) -> Result<Option<OwnSnapshot>, Failure> {
@@ -268,7 +282,7 @@ async fn await_old(job: &mut Job, within: u32) -> Result<AppState, Failure> {
 pub(super) async fn roll_back(job: &mut Job) -> Result<String, Failure> {
     let name = job.vm.name.clone();
     let others = format!("waifuctl snapshot list {name} has its snapshots");
-    let missing = |why| refusal(ProblemCode::Invalid, format!("{name} cannot roll back: {why}"), &others);
+    let missing = |why| conflict(ProblemCode::NotNow, format!("{name} cannot roll back: {why}"), &others);
     let update = job.vm.history.update.clone().ok_or_else(|| missing("it has had no update"))?;
     if matches!(update.phase, UpdatePhase::RolledBack | UpdatePhase::Undone) {
         return Err(missing("its last update was rolled back already"));
@@ -278,9 +292,9 @@ pub(super) async fn roll_back(job: &mut Job) -> Result<String, Failure> {
     snapshots::restore(&job.app, (&job.caller, Some(job.author())), &job.vm, found.shown.name, IfMatch(None)).await?;
     job.has_changed = true;
     note(job, &update, UpdatePhase::Undone, String::new()).await?;
-    if job.vm.desired != waifud_model::vm::Desired::Running {
+    if job.vm.desired != Desired::Running {
         return Ok(format!("{name} has its old images and data at its next start"));
     }
     let state = await_old(job, update.within).await?;
-    Ok(format!("{name} has its old images and data, and is {state}{}", discarded(job).await?))
+    Ok(format!("{name} is {state} with its old images and data{}", discarded(job).await?))
 }

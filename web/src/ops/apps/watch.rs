@@ -7,7 +7,10 @@ use super::{
 };
 use crate::{app::App, caller::Caller, problem::Failure};
 use futures::{StreamExt as _, stream};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::Instant;
 use waifud_api::{
     app::{self as wire, AppHealth, AppState, AppUpdate, HEALTHY_WITHIN},
@@ -20,7 +23,7 @@ use waifud_model::{
     ids::VmId,
     scope::Scope,
     time::Timestamp,
-    vm::{Phase, Vm},
+    vm::{Desired, Phase, Vm},
 };
 use waifud_tasks::{Next, RoundError};
 
@@ -61,10 +64,13 @@ impl Watch {
     async fn round(&mut self) -> Result<Next, RoundError> {
         let app = self.app.clone();
         let mut vms = own(&app).await.map_err(|failure| failure.problem().detail)?;
-        self.scheduled.retain(|id, _| vms.iter().any(|vm| vm.id == *id));
-        vms.retain(|vm| vm.desired == waifud_model::vm::Desired::Running);
-        self.asked.retain(|id, at| at.elapsed() < ASK_EVERY && vms.iter().any(|vm| vm.id == *id));
-        app.apps.publish(&*app.observer, |known| known.retain(|id, _| vms.iter().any(|vm| vm.id == *id)));
+        let ids = |vms: &[Vm]| vms.iter().map(|vm| vm.id).collect::<BTreeSet<_>>();
+        let all = ids(&vms);
+        self.scheduled.retain(|id, _| all.contains(id));
+        vms.retain(|vm| vm.desired == Desired::Running);
+        let running = ids(&vms);
+        self.asked.retain(|id, at| at.elapsed() < ASK_EVERY && running.contains(id));
+        app.apps.publish(&*app.observer, |known| known.retain(|id, _| running.contains(id)));
         if vms.is_empty() {
             return Ok(Next::WhenWoken);
         }

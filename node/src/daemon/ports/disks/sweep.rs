@@ -22,9 +22,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an `undelete` may take from finding a VM to recording it.
 const UNDELETED_WITHIN: Duration = Duration::from_mins(1);
 
-/// On Ceph, a quota or other users may be the cause, so nothing is erased early there.
+/// In a shared pool, a quota or other users may be the cause, so nothing is erased early there.
 fn is_full(pool: &PoolStatus) -> bool {
-    pool.settings.ceph.is_none() && pool.health.keeps_no_deleted()
+    !pool.settings.kind.is_shareable() && pool.health.keeps_no_deleted()
 }
 
 impl NodeDisks {

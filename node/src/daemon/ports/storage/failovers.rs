@@ -1,10 +1,10 @@
-//! Gives failovers this node's replicas, their leases, and its access to Ceph.
+//! Gives failovers this node's replicas, their leases, and its shared pools.
 
 use super::NodeStorage;
 use async_trait::async_trait;
 use std::collections::BTreeMap;
 use waifud_common::causes::chain;
-use waifud_control::ports::{CephStatus, Diagnosis, Failovers, GivenLease, StorageError};
+use waifud_control::ports::{Diagnosis, Failovers, FenceStatus, GivenLease, StorageError};
 use waifud_model::{
     failover::FenceRights,
     ids::VmId,
@@ -27,10 +27,24 @@ impl Failovers for NodeStorage {
         self.0.get()?.jobs.replica_problem(vm)
     }
 
-    async fn ceph_status(&self, vm: &Vm) -> Result<CephStatus, StorageError> {
-        let found =
-            self.jobs().await?.pools.ceph_status(vm).await.map_err(|error| StorageError::NotNow(chain(&error)))?;
-        Ok(CephStatus { epoch: found.epoch, watchers: found.watchers, is_whole: found.is_whole })
+    async fn fence_status(&self, vm: &Vm, is_decided: bool) -> Result<FenceStatus, StorageError> {
+        let found = self
+            .jobs()
+            .await?
+            .pools
+            .fence_status(vm, is_decided)
+            .await
+            .map_err(|error| StorageError::NotNow(chain(&error)))?;
+        Ok(FenceStatus {
+            epoch: found.epoch,
+            watchers: found.watchers,
+            is_locked: found.is_locked,
+            is_whole: found.is_whole,
+        })
+    }
+
+    async fn ceph_weakness(&self) -> Option<String> {
+        self.0.get()?.jobs.pools.ceph_weakness().await
     }
 
     async fn missing_right(&self, spec: &VmSpec, rights: FenceRights) -> Option<Diagnosis> {

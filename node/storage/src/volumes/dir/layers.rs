@@ -4,20 +4,23 @@ use super::{
     DirPool,
     stamps::Stamp,
     tables::Tables,
-    tree::{Layer, MergeNames},
+    tree::{Layer, MergeNames, Tree},
     vm_files::VmFiles,
 };
 use crate::volumes::{
-    Merge, Snapshot, VolumeError, Which,
+    Merge, Snapshot, Volume, VolumeError, Which,
     base::{Base, header},
+    error::at,
+    pool::{Area, Pool},
     snapshot::CHAIN_MAX,
-    work::{Result, on_thread},
+    work::{Result, Source, on_thread},
 };
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
 };
 use tempfile::NamedTempFile;
+use waifud_common::files::sync;
 use waifud_model::{ids::VmId, template::ImageFormat};
 
 impl DirPool {
@@ -29,8 +32,49 @@ impl DirPool {
         size: u64,
     ) -> Result<NamedTempFile> {
         let file = on_thread(&self.files(vm), VmFiles::unfinished).await?;
-        self.tool.create(vm, file.path(), below, size).await?;
+        self.tool.create(vm, file.path(), below.map(|(path, format)| (self.in_header(path), format)), size).await?;
         Ok(file)
+    }
+
+    /// How a file names the one below it.
+    fn in_header<'a>(&self, below: &'a Path) -> &'a Path {
+        below.file_name().filter(|_| self.is_portable).map_or(below, Path::new)
+    }
+
+    /// Creates a disk with all data of `source`.
+    pub(in crate::volumes) async fn add_copy(
+        &self,
+        vm: VmId,
+        which: &Which,
+        source: &Source,
+        size: u64,
+    ) -> Result<Volume> {
+        let copy = self.copy_of(vm, source, size).await?;
+        Ok(self.volume(self.install(vm, which, copy, Layer::default()).await?))
+    }
+
+    /// [`Pool::rename`], where the other VM has its files in `target`, on the same file system.
+    pub(in crate::volumes) async fn rename_into(
+        &self,
+        (vm, which): (VmId, &Which),
+        target: &Self,
+        (to_vm, to): (VmId, &Which),
+    ) -> Result<()> {
+        let (tree, name) = self.find(vm, which, None).await?;
+        let [old, new] = [which.file(vm), to.file(to_vm)];
+        if tree.parent(&name).is_none() {
+            let dir = target.dir.clone();
+            on_thread(&self.files(vm), move |files| {
+                files.link(&name, &dir.join(new)).and_then(|()| sync(&dir).map_err(at("write", &dir)))
+            })
+            .await?;
+        } else if to_vm == vm {
+            let renamed = move |tree: &mut Tree| Ok(tree.disks.remove(&old).and(tree.disks.insert(new, name)));
+            on_thread(&self.files(vm), move |files| files.change(renamed)).await?;
+        } else {
+            target.add_copy(to_vm, to, &self.read(vm, which, None).await?, self.size(vm, which).await?).await?;
+        }
+        self.remove(Area::Live, vm, which).await
     }
 
     /// Makes a complete file the one that a guest writes to, and returns its path.
@@ -63,15 +107,15 @@ impl DirPool {
             let is_layer = name.to_str().and_then(super::vm_files::owner).is_some();
             // Images are named by their digest, so the same name in another directory is the same image.
             let below = match image {
-                _ if is_layer => self.dir.join(name),
+                _ if is_layer || self.is_portable => self.dir.join(name),
                 Some(image) if image.path.file_name() == Some(name) => image.path.clone(),
                 Some(image) => {
                     return Err(VolumeError::OtherBase { vm, have: Some(named), wanted: Some(image.path.clone()) });
                 }
                 None => Some(self.images.join(name)).filter(|moved| moved.exists()).unwrap_or(named.clone()),
             };
-            if below != named {
-                self.tool.rebase(vm, &file, &below).await?;
+            if self.in_header(&below) != named {
+                self.tool.rebase(vm, &file, self.in_header(&below)).await?;
             }
             if !is_layer {
                 chain.push(below);
@@ -157,7 +201,7 @@ impl DirPool {
         {
             // QEMU has changed the child that it has open, and does not know the others.
             for child in tree.children(top).into_iter().filter(|child| !is_open(child)) {
-                self.tool.rebase(vm, &files.path(child), &files.path(base)).await?;
+                self.tool.rebase(vm, &files.path(child), self.in_header(&files.path(base))).await?;
             }
             let copied = self.committed.lock().extract_if(vm..=vm, |_, (file, _)| *file == files.path(top)).next();
             let [top, base] = [top, base].map(str::to_owned);

@@ -44,17 +44,17 @@ const TREE: &str = side_files::TREE.suffix();
 const BLOCK: u64 = 512;
 
 /// The VM that a file belongs to, if it is one of these.
-pub(super) fn owner(name: &str) -> Option<VmId> {
+pub(in crate::volumes) fn owner(name: &str) -> Option<VmId> {
     let vm = name.strip_suffix(TREE).or_else(|| Some(name.strip_suffix(SUFFIX)?.split_once(LAYER)?.0));
     vm.map_or_else(|| Some(Which::of_file(name)?.0), |vm| vm.parse().ok())
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct VmFiles {
+pub(in crate::volumes) struct VmFiles {
     pub(super) dir: PathBuf,
     pub(super) vm: VmId,
     /// Held while the tree is read or changed. A thread goes on when its caller has given up.
-    pub(super) turn: Arc<Mutex<()>>,
+    pub(in crate::volumes) turn: Arc<Mutex<()>>,
     /// Its files here are another node's, so it seems to have none, and gets none.
     pub(super) is_foreign: bool,
     /// Shared while a file gets or loses a name. A scan of the whole pool has it alone.
@@ -87,7 +87,7 @@ impl VmFiles {
         self.check_own().map(|()| self.naming.read())
     }
 
-    fn names(&self) -> Result<Vec<String>> {
+    pub(in crate::volumes) fn names(&self) -> Result<Vec<String>> {
         if self.is_foreign {
             return Ok(Vec::new());
         }
@@ -172,7 +172,7 @@ impl VmFiles {
 
     /// Fails if QEMU has the file open, which it shows by locks (`block/file-posix.c`). QEMU cannot open it while the
     /// result exists.
-    pub(super) fn lock_closed(&self, name: &str) -> Result<Option<File>> {
+    pub(in crate::volumes) fn lock_closed(&self, name: &str) -> Result<Option<File>> {
         let path = self.path(name);
         let file = files::if_exists(File::options().write(true).open(&path)).map_err(at("open", &path))?;
         match file.as_ref().map(|file| fcntl_lock(file, FlockOperation::NonBlockingLockExclusive)) {
@@ -196,6 +196,11 @@ impl VmFiles {
         if disks.iter().filter(is_last_name).any(is_open) { Err(VolumeError::InUse { vm: self.vm }) } else { Ok(disks) }
     }
 
+    /// Fails if a guest writes to one of the files.
+    pub(in crate::volumes) fn check_closed(&self) -> Result<()> {
+        self.closed_disks(&self.names()?).map(drop)
+    }
+
     /// Deletes all files. The disks and the tree go last, so that an interrupted deletion is noticed.
     pub(super) fn remove_all(&self) -> Result<()> {
         let _turn = self.turn.lock();
@@ -206,7 +211,7 @@ impl VmFiles {
     }
 
     /// Moves all files to another directory. One of the two has all of them at any time.
-    pub(super) fn move_to(&self, dir: &Path) -> Result<()> {
+    pub(in crate::volumes) fn move_to(&self, dir: &Path) -> Result<()> {
         let mut names = self.names()?;
         if names.is_empty() {
             return Ok(());
@@ -238,7 +243,7 @@ impl VmFiles {
     }
 
     /// A file that is deleted when it is dropped, or at the next start.
-    pub(super) fn unfinished(&self) -> Result<NamedTempFile> {
+    pub(in crate::volumes) fn unfinished(&self) -> Result<NamedTempFile> {
         self.check_own()?;
         let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.dir);
         file.map_err(|error| self.write_error(&self.dir, error))
@@ -271,7 +276,7 @@ impl VmFiles {
     }
 
     /// The disks among `names`, and one item for all other files. Without a usable tree, those are all files.
-    pub(super) fn items(&self, names: &[String]) -> Result<Vec<Item>> {
+    pub(in crate::volumes) fn items(&self, names: &[String]) -> Result<Vec<Item>> {
         if self.is_foreign {
             return Ok(Vec::new());
         }

@@ -107,6 +107,16 @@ impl WatchedPool {
         (!users.iter().any(is_own)).then(|| self.refuse(claim, &users))
     }
 
+    /// The refusal that a pool with this mark would get at its first use.
+    pub(super) fn other_owner(&self, mark: &str) -> Option<String> {
+        let claim = self.claim.as_ref()?;
+        match marks::parse(mark).map(|users| claim.applicant.judge(users, &Past::Nothing, Vec::new())) {
+            Some(Verdict::Leave(users)) => Some(self.refuse(claim, &users)),
+            Some(Verdict::Use(..) | Verdict::Inherit(_)) => None,
+            None => Some(self.refuse(claim, &[])),
+        }
+    }
+
     /// `is_known`: whether this node has noted the pool's id.
     pub(super) async fn claim(&self, found: &Examined, is_known: bool) -> Result<Sharing> {
         let Some(claim) = &self.claim else { return Ok(Sharing::Alone) };
@@ -256,7 +266,7 @@ impl WatchedPool {
     fn warn(&self, claim: &Claim, others: &[User]) -> String {
         let Applicant { me, .. } = &claim.applicant;
         format!(
-            "{} is also used by {}. Add a [[pool]] with a directory of its own, and move the disks there: waifuctl disk move VM \
+            "{} is also used by {}. Add a pool with a directory of its own, and move the disks there: waifuctl disk move VM \
              --pool POOL. Only when the others have no disks or snapshots left in it, and no longer use it, keep it for {}: {}",
             self.settings.place,
             claim.names(others),
@@ -292,7 +302,7 @@ impl WatchedPool {
                 "Nodes cannot share a directory: give each one a path of its own, such as a subdirectory. Only if its disk has \
                  moved to this machine, or that node is gone for good"
             }
-            PoolKind::Zfs | PoolKind::Rbd => "If its disks have moved to this machine",
+            PoolKind::Zfs | PoolKind::Rbd | PoolKind::Nfs => "If its disks have moved to this machine",
         };
         let is_copy = has_twin || me.owner.is_drill();
         let here = if is_copy { "the machine that reports this" } else { me.owner.name.as_str() };

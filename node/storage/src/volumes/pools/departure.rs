@@ -84,14 +84,14 @@ impl Pools {
         self.set_aside(id, vm, |_| true).await
     }
 
-    /// Whether this node's own pools have disks of a VM that is all on Ceph. Unless this node is moving them there, they have
+    /// Whether this node's own pools have disks of a VM that is all in shared ones. Unless this node is moving them there, they have
     /// the lost writes of a failover to a replica.
     pub async fn has_former_disks(&self, vm: &Vm) -> Result<bool> {
         Ok(vm.spec.disks().all(|(pool, _)| self.is_shared(pool))
             && !self.places(vm.id).await?.values().all(|pool| self.is_shared(pool)))
     }
 
-    /// Sets aside all that a VM has in this node's own pools, if it was or is on Ceph and another node has taken it over.
+    /// Sets aside all that a VM has in this node's own pools, if it was or is in shared ones and another node has taken it over.
     /// Its images there may still be named for this node, and must stay as they are.
     pub async fn depart_by_failover(&self, vm: &Vm) -> Result<()> {
         let was_shared = self.places(vm.id).await?.values().all(|pool| self.is_shared(pool));

@@ -11,6 +11,7 @@ use crate::volumes::{
     work::{Result, on_thread, unlink},
 };
 use async_trait::async_trait;
+use futures::future::join_all;
 use std::{
     collections::BTreeSet,
     fs,
@@ -153,6 +154,11 @@ impl Volumes for Pools {
             }
             _ => Ok(()),
         }
+    }
+
+    async fn has_dropped_locks(&self, vm: VmId) -> bool {
+        let pools = self.available().await.into_iter().filter_map(|(_, pool)| pool.shared());
+        join_all(Vec::from_iter(pools.map(|pool| pool.has_dropped_locks(vm)))).await.contains(&true)
     }
 
     async fn find(&self, vm: VmId, life: u32) -> Result<Option<Volume>> {

@@ -135,13 +135,13 @@ impl Pools {
         Ok(files)
     }
 
-    /// An empty file in the disk's pool, or in the default one if that pool has no files.
+    /// An empty file in the disk's pool, or in the default one if that pool is no directory of this node.
     async fn begin_file<'a>(&self, vm: VmId, disk: &'a IncomingDisk) -> Result<Received<'a>> {
         let status = self.status(&disk.pool).await?;
         status.check_room(ByteSize::ZERO)?;
         let status = match status.settings.kind {
             PoolKind::Dir => status,
-            PoolKind::Zfs | PoolKind::Rbd => self.status(&PoolName::default()).await?,
+            PoolKind::Zfs | PoolKind::Rbd | PoolKind::Nfs => self.status(&PoolName::default()).await?,
         };
         let dir = PathBuf::from(status.settings.place);
         let length = disk.length;

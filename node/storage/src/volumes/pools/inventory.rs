@@ -11,6 +11,7 @@ use crate::{
     },
 };
 use std::{collections::BTreeSet, path::PathBuf};
+use waifud_common::nfs::is_on_share;
 use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, time::Timestamp};
 
 /// A disk, or all snapshots of a VM in one pool.
@@ -39,7 +40,7 @@ impl DiskFile {
     /// The name by which users refer to it.
     #[must_use]
     pub fn name(&self) -> String {
-        self.which.as_ref().map_or_else(|| format!("{}.snapshots-{}", self.vm, self.pool), |which| which.file(self.vm))
+        file_name(self.vm, self.which.as_ref(), &self.pool)
     }
 
     fn disk(&self) -> Result<&Which> {
@@ -47,6 +48,10 @@ impl DiskFile {
             .as_ref()
             .ok_or_else(|| VolumeError::Foreign { path: self.path.clone(), why: "these are snapshots".to_owned() })
     }
+}
+
+pub(super) fn file_name(vm: VmId, which: Option<&Which>, pool: &PoolName) -> String {
+    which.map_or_else(|| format!("{vm}.snapshots-{pool}"), |which| which.file(vm))
 }
 
 impl Pools {
@@ -116,7 +121,7 @@ impl Pools {
     }
 
     pub async fn check_available(&self) -> Result<()> {
-        self.statuses().await.into_iter().try_for_each(|status| status.available().map(drop))
+        self.with_statuses().await.into_iter().try_for_each(|(_, status)| status.available().map(drop))
     }
 
     /// Deletes something that no VM uses. With the last disk of a deleted VM goes everything else of it.
@@ -164,9 +169,11 @@ impl Pools {
 
     /// The images that files in the pools and the files `named` depend on. An unavailable pool may need any image.
     pub async fn dependents(&self, mut named: BTreeSet<PathBuf>) -> Result<Dependents> {
+        // Those stand on the share's own copies, and may hang.
+        named.retain(|file| !is_on_share(file));
         named.extend(self.held_images().into_iter().filter(|image| image.exists()));
         let mut found = on_thread(&(), move |()| Ok(Dependents::of(named))).await?;
-        for (watched, status) in self.all.values().zip(self.statuses().await) {
+        for (watched, status) in self.with_statuses().await {
             match watched.pool.directory().map(|dir| status.available().map(|_| dir)) {
                 Some(Ok(dir)) => found.add(on_thread(dir, |dir| Ok(dir.dependents())).await?),
                 Some(Err(_)) => {

@@ -1,7 +1,7 @@
 //! Decides from the mark of a pool whether this node may use it. Pure.
 //!
 //! The mark has one word for each user, `<pool>_<node's name>_<node>_<data directory>`. Only a directory can have several. On
-//! Ceph, each node has a mark of its own, for the images that are named for it.
+//! Ceph and NFS, each node has a mark of its own, for what is named for it.
 //!
 //! A machine that becomes another node takes its pools along, and adds `+<former node>` to its word. If it was only a clone of that
 //! node, the original sees this, and takes them back.

@@ -7,7 +7,7 @@ use crate::volumes::{
     work::{Result, on_thread},
 };
 use std::{collections::BTreeSet, path::PathBuf};
-use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, storage::PoolKind};
+use waifud_model::{ids::VmId, name::PoolName, size::ByteSize};
 
 /// A move that has begun. It is complete when [`Pools::settle`] learns that the target is in use.
 #[derive(Debug)]
@@ -45,8 +45,8 @@ impl Pools {
         let size = source.size(vm, which).await?;
         self.check_room_for(vm, which, to, size).await?;
         // A guest's QEMU cannot see the holes of a zvol or of a clone on Ceph, and writes them as data.
-        let hides_holes = self.all.get(&pool).is_some_and(|from| from.settings.kind != PoolKind::Dir);
-        if hides_holes && status.settings.kind == PoolKind::Dir && source.check_closed(vm, which).await.is_err() {
+        let hides_holes = self.all.get(&pool).is_some_and(|from| !from.settings.kind.has_files());
+        if hides_holes && status.settings.kind.has_files() && source.check_closed(vm, which).await.is_err() {
             status.check_room(ByteSize::bytes(size))?;
         }
         self.note_place(vm, which, &pool).await?;

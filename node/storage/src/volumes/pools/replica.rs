@@ -265,7 +265,7 @@ impl Pools {
         Ok(())
     }
 
-    /// Deletes a replica. Fails while a pool is away. No replica is on Ceph: what is there is the VM itself.
+    /// Deletes a replica. Fails while a pool is away. No replica is in a shared pool: what is there is the VM itself.
     pub async fn remove_replica(&self, vm: VmId) -> Result<()> {
         self.check_available().await?;
         for (_, pool) in

@@ -1,9 +1,10 @@
-//! Hands the disks of a VM from one node to another in the pools that they share, which are those on Ceph.
+//! Hands the disks of a VM from one node to another in the pools that they share, which are those on Ceph and NFS.
 
 use super::{Pools, snapshots::variables_of};
 use crate::volumes::{
-    CephAccess, Danger, ImageOwnership, MissingRight, VolumeError, Which,
-    pool::{Area, Pool as _},
+    CephAccess, Danger, MissingRight, VolumeError, Which,
+    fence::{Fence, FenceStatus, ImageOwnership, WHOLE},
+    pool::{Area, Pool},
     rbd::RbdPool,
     work::{Result, on_thread},
 };
@@ -22,40 +23,35 @@ use waifud_model::{
     vm::Vm,
 };
 
-/// The note that all disks of a VM are in shared pools, and none is being copied.
-const WHOLE: &str = "whole";
 /// The note with the UEFI variables of the guest. Those of a snapshot have its id.
 const VARIABLES: &str = "variables";
 /// Ceph denies a right at once, and takes a second or more to use one.
 const TRIED_WITHIN: Duration = Duration::from_secs(5);
-
-/// What Ceph says about a VM of another node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CephStatus {
-    /// The highest epoch that its images have had.
-    pub epoch: u32,
-    /// The addresses of the clients that have its disks open.
-    pub watchers: Vec<String>,
-    /// Whether its node had all its disks there.
-    pub is_whole: bool,
-}
 
 fn pools_of(vm: &Vm) -> BTreeSet<PoolName> {
     vm.spec.disks().map(|(pool, _)| pool.clone()).collect()
 }
 
 impl Pools {
-    fn all_shared(&self) -> impl Iterator<Item = (&PoolName, &RbdPool)> {
+    fn all_shared(&self) -> impl Iterator<Item = (&PoolName, &dyn Fence)> {
         self.all.iter().filter_map(|(name, watched)| Some((name, watched.pool.shared()?)))
+    }
+
+    pub fn has_shared(&self) -> bool {
+        self.all_shared().next().is_some()
+    }
+
+    fn ceph(&self, name: &PoolName) -> Option<&RbdPool> {
+        self.all.get(name)?.pool.ceph()
     }
 
     pub fn is_shared(&self, pool: &PoolName) -> bool {
         self.all.get(pool).is_some_and(|watched| watched.pool.shared().is_some())
     }
 
-    /// Whether the disk with this path is in one of these shared pools.
-    pub fn is_in(&self, pools: &BTreeSet<PoolName>, path: &Path) -> bool {
-        self.all_shared().any(|(name, pool)| pools.contains(name) && pool.has_path(path))
+    /// The shared pool that has the disk with this path.
+    pub fn shared_with(&self, path: &Path) -> Option<&PoolName> {
+        self.all_shared().find(|(_, pool)| pool.has_path(path)).map(|(name, _)| name)
     }
 
     /// The logins that the hypervisor needs.
@@ -68,12 +64,12 @@ impl Pools {
         self.all_shared().filter(|(name, _)| pools_of(vm).contains(*name)).filter_map(|(_, pool)| pool.heard()).max()
     }
 
-    /// The VMs of this node whose disks another one has taken over. Asks nothing of Ceph.
+    /// The VMs of this node whose disks another one has taken over. Asks no server.
     pub fn lost(&self) -> Vec<VmId> {
         self.all_shared().flat_map(|(_, pool)| pool.lost()).collect()
     }
 
-    /// All images in the shared pools, each with its node. Asks nothing of Ceph.
+    /// All that VMs have in the shared pools, each with its node. Asks no server.
     pub fn holders(&self) -> Vec<(String, NodeId)> {
         self.all_shared().flat_map(|(_, pool)| pool.holders()).collect()
     }
@@ -82,7 +78,7 @@ impl Pools {
     async fn shared_among<'a>(
         &self,
         names: impl IntoIterator<Item = &'a PoolName>,
-    ) -> Result<Vec<(PoolName, &RbdPool)>> {
+    ) -> Result<Vec<(PoolName, &dyn Fence)>> {
         let names: BTreeSet<_> = names.into_iter().filter(|name| self.is_shared(name)).cloned().collect();
         let mut found = Vec::new();
         for name in names {
@@ -92,8 +88,8 @@ impl Pools {
     }
 
     /// The shared pools in which a VM has or should have disks. Fails if one is unavailable.
-    async fn shared_of(&self, vm: &Vm) -> Result<Vec<(PoolName, &RbdPool)>> {
-        if self.all_shared().next().is_none() {
+    async fn shared_of(&self, vm: &Vm) -> Result<Vec<(PoolName, &dyn Fence)>> {
+        if !self.has_shared() {
             return Ok(Vec::new());
         }
         let mut names = pools_of(vm);
@@ -105,9 +101,7 @@ impl Pools {
     pub async fn image_ownership(&self, vm: &Vm) -> Result<Option<ImageOwnership>> {
         let (disks, mut worst) = (Which::of(&DiskSet::of(vm)), None);
         for (_, pool) in self.shared_of(vm).await? {
-            // A restore that the old node has not carried out leaves it with other disks than the record.
-            let is_meant = |which: &Which| which.name().is_none() || disks.contains(which);
-            worst = worst.max(Some(pool.image_ownership(vm.id, vm.moves.epoch, is_meant).await?));
+            worst = worst.max(Some(pool.image_ownership(vm.id, vm.moves.epoch, &disks).await?));
         }
         Ok(worst)
     }
@@ -119,16 +113,17 @@ impl Pools {
             return Ok(());
         }
         let used = self.shared_of(vm).await?;
-        for (name, pool) in self.available().await.into_iter().filter_map(|(name, pool)| Some((name, pool.shared()?))) {
+        for (name, pool) in self.available().await {
+            let Some(fence) = pool.shared() else { continue };
             let is_used = used.iter().any(|(other, _)| other == name);
             let note = format!("{id}.taking-{name}");
             let (begun, ended) = (note.clone(), note.clone());
-            if pool.has_older(id, epoch).await? && (is_used || !pool.contents(id).await?.snapshots.is_empty()) {
+            if fence.has_older(id, epoch, is_used).await? {
                 on_thread(&self.records, move |records| records.write(&begun, b"")).await?;
-                pool.take(id, epoch).await?;
+                fence.take(id, epoch).await?;
             }
             if on_thread(&self.records, move |records| records.read(&note)).await?.is_some() {
-                self.learn(vm, name, pool, is_used).await?;
+                self.learn(vm, name, (pool, fence), is_used).await?;
                 on_thread(&self.records, move |records| records.set(&ended, None)).await?;
             }
         }
@@ -136,9 +131,15 @@ impl Pools {
     }
 
     /// Replaces what this node has noted of a VM in a pool with what is there.
-    async fn learn(&self, vm: &Vm, name: &PoolName, pool: &RbdPool, has_disks: bool) -> Result<()> {
+    async fn learn(
+        &self,
+        vm: &Vm,
+        name: &PoolName,
+        (pool, fence): (&dyn Pool, &dyn Fence),
+        has_disks: bool,
+    ) -> Result<()> {
         let (id, contents) = (vm.id, pool.contents(vm.id).await?);
-        let mut notes: BTreeMap<_, _> = pool.notes(id, |note| note != WHOLE).await?.into_iter().collect();
+        let mut notes: BTreeMap<_, _> = fence.notes(id).await?.into_iter().collect();
         for snapshot in &contents.snapshots {
             let (owner, variables) = (variables_of(id, snapshot.id), notes.remove(&snapshot.id.to_string()));
             on_thread(&self.records, move |records| records.set_variables(owner, Some(variables.unwrap_or_default())))
@@ -207,7 +208,9 @@ impl Pools {
     /// Renews the fence against the guests that failovers have replaced. Returns whether it had been lifted.
     pub async fn block_again(&self, vm: &Vm) -> Result<bool> {
         let mut was_lifted = false;
-        for (_, pool) in self.shared_of(vm).await?.into_iter().filter(|_| vm.moves.epoch > 0) {
+        for pool in
+            self.shared_of(vm).await?.iter().filter(|_| vm.moves.epoch > 0).filter_map(|(name, _)| self.ceph(name))
+        {
             was_lifted |= pool.block_again(vm.id, vm.moves.epoch).await?;
         }
         Ok(was_lifted)
@@ -223,42 +226,58 @@ impl Pools {
             self.status(name).await.ok()?;
             timeout(TRIED_WITHIN, pool.missing_right(rights)).await.ok()?
         };
-        let attempts: Vec<_> = self.all_shared().filter(|(name, _)| is_meant(name)).map(attempt).collect();
+        let attempts: Vec<_> = self
+            .all
+            .keys()
+            .filter(|name| is_meant(name))
+            .filter_map(|name| Some((name, self.ceph(name)?)))
+            .map(attempt)
+            .collect();
         join_all(attempts).await.into_iter().flatten().next()
+    }
+
+    /// Why the Ceph of a pool could not spare a host now, or does not say.
+    pub async fn ceph_weakness(&self) -> Option<String> {
+        let ask = async |name: &PoolName| {
+            let why = self.ceph(name)?.weakness().await.unwrap_or_else(|error| Some(error.to_string()))?;
+            Some(format!("the Ceph of the pool {name} is not healthy: {why}"))
+        };
+        join_all(self.all.keys().map(ask)).await.into_iter().flatten().next()
     }
 
     /// The first of a VM's disks on Ceph that is in danger. `open` are those that its guest has open.
     pub async fn danger(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<Option<(Which, Danger)>> {
         for (which, name) in self.places(vm).await? {
-            for (_, pool) in self.shared_among([&name]).await? {
-                if let Some(danger) = pool.danger(vm, &which, open).await? {
-                    return Ok(Some((which, danger)));
-                }
+            let Some(pool) = self.ceph(&name) else { continue };
+            self.status(&name).await?;
+            if let Some(danger) = pool.danger(vm, &which, open).await? {
+                return Ok(Some((which, danger)));
             }
         }
         Ok(None)
     }
 
-    /// What a failover of another node's VM to this one would find.
-    pub async fn ceph_status(&self, vm: &Vm) -> Result<CephStatus> {
-        let mut found = CephStatus { is_whole: true, ..CephStatus::default() };
+    /// What a failover of another node's VM to this one would find. Once it `is_decided`, this may cost the old guest its locks.
+    pub async fn fence_status(&self, vm: &Vm, is_decided: bool) -> Result<FenceStatus> {
+        let mut found = FenceStatus { is_whole: true, ..FenceStatus::default() };
         for name in pools_of(vm) {
             let pool = self.pool(&name).await?.shared();
-            let pool =
-                pool.ok_or_else(|| VolumeError::Unavailable { pool: name, why: "it is not on Ceph".to_owned() })?;
-            let ((epoch, watchers), notes) =
-                tokio::try_join!(pool.inspect(vm.id), pool.notes(vm.id, |note| note == WHOLE))?;
-            found.epoch = found.epoch.max(epoch);
-            found.watchers.extend(watchers);
-            found.is_whole &= !notes.is_empty();
+            let pool = pool
+                .ok_or_else(|| VolumeError::Unavailable { pool: name, why: "it is not on Ceph or NFS".to_owned() })?;
+            let here = pool.inspect(vm.id, is_decided).await?;
+            found.epoch = found.epoch.max(here.epoch);
+            found.watchers.extend(here.watchers);
+            found.is_locked |= here.is_locked;
+            found.is_whole &= here.is_whole;
         }
         Ok(found)
     }
 
     /// Gives all that a VM has in these pools to the target of its move.
-    pub async fn lend(&self, vm: VmId, pools: &BTreeSet<PoolName>, to: NodeId, id: TaskId) -> Result<()> {
+    pub async fn lend(&self, vm: &Vm, pools: &BTreeSet<PoolName>, to: NodeId, id: TaskId) -> Result<()> {
+        self.expect(vm);
         for (_, pool) in self.shared_among(pools).await? {
-            pool.lend(vm, to, id).await?;
+            pool.lend(vm.id, to, id).await?;
         }
         Ok(())
     }
@@ -273,9 +292,11 @@ impl Pools {
 
     /// Lets the inventory notice that another node has taken a VM's images back.
     pub async fn notice_reclaim(&self, vm: VmId) -> Result<()> {
-        for pool in self.available().await.into_iter().filter_map(|(_, pool)| pool.shared()) {
-            if pool.inventory(Area::Live).await?.iter().any(|item| item.vm == vm) {
-                pool.look_again().await?;
+        for (_, pool) in self.available().await {
+            if let Some(fence) = pool.shared()
+                && pool.inventory(Area::Live).await?.iter().any(|item| item.vm == vm)
+            {
+                fence.look_again().await?;
             }
         }
         Ok(())
@@ -283,7 +304,7 @@ impl Pools {
 
     /// Spares the target of a move from shutting out this node's guest, which has ended.
     pub async fn sign_off(&self, vm: VmId, pools: &BTreeSet<PoolName>) -> Result<()> {
-        for (_, pool) in self.shared_among(pools).await? {
+        for pool in self.shared_among(pools).await?.iter().filter_map(|(name, _)| self.ceph(name)) {
             pool.sign_off(vm).await?;
         }
         Ok(())
@@ -294,7 +315,7 @@ impl Pools {
         self.all_shared().for_each(|(_, pool)| pool.expect(vm.id, vm.moves.epoch));
     }
 
-    /// Forgets the shared disks of a VM that is on another node now. Changes nothing on Ceph.
+    /// Forgets the shared disks of a VM that is on another node now. Changes nothing in those pools.
     pub async fn forget_shared(&self, vm: VmId) -> Result<()> {
         self.all_shared().for_each(|(_, pool)| pool.forget(vm));
         let places = self.places(vm).await?;
@@ -310,7 +331,7 @@ impl Pools {
 
     /// Makes the inventory show the space that a VM takes now.
     pub(super) async fn measure(&self, vm: VmId) -> Result<()> {
-        for pool in self.available().await.into_iter().filter_map(|(_, pool)| pool.shared()) {
+        for pool in self.available().await.into_iter().filter_map(|(_, pool)| pool.ceph()) {
             pool.measure(vm).await?;
         }
         Ok(())

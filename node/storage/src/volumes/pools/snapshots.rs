@@ -158,7 +158,9 @@ impl Pools {
             switched: Vec::new(),
             native: Vec::new(),
             has_covers: false,
-            is_piecemeal: by_pool.iter().any(|(pool, disks)| self.is_shared(pool) && disks.len() > 1),
+            is_piecemeal: by_pool.iter().any(|(pool, disks)| {
+                disks.len() > 1 && self.all.get(pool).is_some_and(|watched| watched.pool.ceph().is_some())
+            }),
         };
         for (pool, disks) in by_pool {
             let switch = self.pool(&pool).await?.prepare_snapshot(vm, &disks).await?;
@@ -171,7 +173,7 @@ impl Pools {
     /// Takes the snapshot in the pools that need no step of the guest.
     pub async fn capture(&self, prepared: &PreparedSnapshot, snapshot: &Snapshot) -> Result<()> {
         for (pool, disks) in &prepared.native {
-            self.all[pool].pool.snapshot(prepared.vm, disks, snapshot).await?;
+            self.watched(pool)?.pool.snapshot(prepared.vm, disks, snapshot).await?;
         }
         Ok(())
     }
@@ -192,7 +194,12 @@ impl Pools {
         variables: Option<Vec<u8>>,
     ) -> Result<()> {
         if let Some(variables) = variables.as_ref().filter(|variables| !variables.is_empty()) {
-            for pool in prepared.native.iter().filter_map(|(pool, _)| self.all[pool].pool.shared()) {
+            for pool in prepared
+                .native
+                .iter()
+                .chain(&prepared.switched)
+                .filter_map(|(pool, _)| self.all.get(pool)?.pool.shared())
+            {
                 pool.set_note(prepared.vm, &snapshot.id.to_string(), Some(variables)).await?;
             }
         }

@@ -1,6 +1,10 @@
 //! Decides whether a pool can be used: whether it has its id, whose it is, and how much room is left.
 
-use super::claim::{Claim, Sharing};
+use super::{
+    claim::{Claim, Sharing},
+    mounting::Mounting,
+    prerequisites,
+};
 use crate::{
     room::Room,
     volumes::{
@@ -10,7 +14,14 @@ use crate::{
         work::{Result, on_thread, unique},
     },
 };
-use std::{sync::Arc, time::Duration};
+use serde::{Deserialize, Serialize};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     sync::{Mutex, OnceCell},
     task::JoinHandle,
@@ -20,7 +31,7 @@ use waifud_common::causes::chain;
 use waifud_model::{
     name::PoolName,
     size::ByteSize,
-    storage::{PoolHealth, PoolKind},
+    storage::{PoolHealth, PoolKind, PoolSource},
 };
 
 /// A pool that does not answer for this long is unavailable until it does.
@@ -28,7 +39,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 /// From then on, the doctor names it: other checks already wait for it.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolSettings {
     pub name: PoolName,
     pub kind: PoolKind,
@@ -37,6 +48,8 @@ pub struct PoolSettings {
     pub reserve: Option<ByteSize>,
     /// For a pool on Ceph.
     pub ceph: Option<CephAccess>,
+    /// For a pool of the cluster.
+    pub source: Option<PoolSource>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +68,8 @@ pub struct PoolStatus {
     pub is_shared: bool,
     /// Whether it reads but does not write.
     pub is_stuck: bool,
+    /// See [`PoolRecord::is_unproven`](waifud_model::storage::PoolRecord::is_unproven).
+    pub is_unproven: bool,
 }
 
 impl PoolStatus {
@@ -90,7 +105,12 @@ impl PoolStatus {
 
 #[derive(Debug)]
 pub(super) struct WatchedPool {
+    /// As they were when it was opened.
     pub(super) settings: PoolSettings,
+    pub(super) reserve: parking_lot::Mutex<Option<ByteSize>>,
+    mounting: Option<Arc<Mounting>>,
+    /// See [`Self::is_untouched`].
+    is_untouched: AtomicBool,
     pub(super) pool: Box<dyn Pool>,
     pub(super) records: Records,
     pub(super) claim: Option<Claim>,
@@ -114,14 +134,36 @@ impl WatchedPool {
         records: Records,
         claim: Option<Claim>,
     ) -> Arc<Self> {
-        let (looks, asked_at, was_examined) = Default::default();
-        Arc::new(Self { settings, pool, records, claim, looks, asked_at, was_examined })
+        let (looks, asked_at, was_examined, is_untouched) = Default::default();
+        let reserve = settings.reserve.into();
+        let mounting = settings.source.as_ref().and_then(PoolSource::share).map(Mounting::new);
+        Arc::new(Self {
+            settings,
+            reserve,
+            mounting,
+            is_untouched,
+            pool,
+            records,
+            claim,
+            looks,
+            asked_at,
+            was_examined,
+        })
+    }
+
+    /// Whether it is a pool of the cluster that this node could never use. It has nothing there, so no work need wait for it.
+    pub(super) fn is_untouched(&self) -> bool {
+        self.is_untouched.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn present_settings(&self) -> PoolSettings {
+        PoolSettings { reserve: *self.reserve.lock(), ..self.settings.clone() }
     }
 
     /// Its status if it has not answered for a while, without waiting for it. Ceph has a judgement of its own.
     pub(super) fn hanging(&self) -> Option<PoolStatus> {
         let is_late = self.asked_at.lock().is_some_and(|at| at.elapsed() >= HANGS_AFTER);
-        (is_late && self.pool.shared().is_none()).then(|| self.silent())
+        (is_late && self.pool.ceph().is_none()).then(|| self.silent())
     }
 
     fn silent(&self) -> PoolStatus {
@@ -149,8 +191,11 @@ impl WatchedPool {
         let Looks { last, running } = &mut *looks;
         let (began, task) = running.get_or_insert_with(|| (Instant::now(), tokio::spawn(reading)));
         let began = *began;
-        // Nothing waits for a look at Ceph, which would hold up the VMs of all pools whenever it hangs.
-        if let Some((_, status)) = last.as_ref().filter(|_| self.pool.shared().is_some() && !task.is_finished()) {
+        // Nothing waits for a look at a shared pool, which would hold up the VMs of all pools whenever it hangs. Ceph's programs have deadlines.
+        let is_in_time = self.pool.ceph().is_some() || began.elapsed() < ANSWERS_WITHIN;
+        if let Some((_, status)) =
+            last.as_ref().filter(|_| self.pool.shared().is_some() && is_in_time && !task.is_finished())
+        {
             return status.clone();
         }
         let Ok(status) = timeout_at(began + ANSWERS_WITHIN, task).await else {
@@ -163,7 +208,7 @@ impl WatchedPool {
 
     fn unavailable(&self, why: String) -> PoolStatus {
         PoolStatus {
-            settings: self.settings.clone(),
+            settings: self.present_settings(),
             health: PoolHealth::Unavailable,
             problem: Some(why),
             id: String::new(),
@@ -171,17 +216,27 @@ impl WatchedPool {
             chains_snapshots: false,
             is_shared: false,
             is_stuck: false,
+            is_unproven: false,
         }
     }
 
     async fn read_status(&self, before: PoolHealth) -> Result<PoolStatus> {
         if self.is_drill() && self.pool.shared().is_some() {
-            let why = "a recovery drill leaves Ceph alone, because the real cluster uses it. Restore its VMs into the default \
+            let why = "a recovery drill leaves Ceph and NFS alone, because the real cluster uses them. Restore its VMs into the default \
                        pool: waifuctl backup restore --lost";
             return Ok(self.unavailable(why.to_owned()));
         }
         let name = self.settings.name.clone();
         let known = on_thread(&self.records, move |records| records.pool_id(&name)).await?;
+        self.is_untouched.store(known.is_none() && self.settings.source.is_some(), Ordering::SeqCst);
+        if let Some(Err(why)) = self.mounting.as_ref().map(Mounting::check) {
+            return Ok(self.unavailable(why));
+        }
+        if known.is_none()
+            && let Err(why) = prerequisites::check(&self.settings).await
+        {
+            return Ok(self.unavailable(why));
+        }
         let mut found = self.pool.examine().await?;
         if known.is_none() && found.is_none() {
             self.pool.initialise(&unique()).await?;
@@ -210,12 +265,13 @@ impl WatchedPool {
             Sharing::Foreign(why) => return Ok(self.unavailable(why)),
         };
         let is_shared = shared.is_some();
-        let Examined { id, room, warning, without_quota, is_stuck, .. } = found;
+        let Examined { id, room, warning, without_quota, is_stuck, is_unproven, .. } = found;
         let warning = shared.or(warning);
         if before == PoolHealth::Unavailable {
+            self.is_untouched.store(false, Ordering::SeqCst);
             self.open(known.is_none().then(|| id.clone())).await?;
         }
-        let reserve = room.reserve(self.settings.reserve).as_bytes();
+        let reserve = room.reserve(*self.reserve.lock()).as_bytes();
         // Guests continue only with more room than they were paused at, so that they are not paused again at once.
         let least = if before == PoolHealth::Full { reserve / 4 * 3 } else { reserve / 2 };
         let health = match room.free.as_bytes() {
@@ -226,7 +282,7 @@ impl WatchedPool {
         };
         let chains_snapshots = self.pool.chains_snapshots();
         Ok(PoolStatus {
-            settings: self.settings.clone(),
+            settings: self.present_settings(),
             health,
             problem: warning,
             id,
@@ -234,6 +290,7 @@ impl WatchedPool {
             chains_snapshots,
             is_shared,
             is_stuck,
+            is_unproven,
         })
     }
 
@@ -267,8 +324,14 @@ mod tests {
         let access = CephAccess { user: String::new(), config: "".into(), keyring: "".into() };
         let pool = RbdPool::new(name.clone(), POOL, access.clone(), NodeId::from_random(1), dir.path().into());
         let pool = pool.on_fake(FakeCeph::default()).with_quota(ByteSize::gib(99), ByteSize::gib(100));
-        let settings =
-            PoolSettings { name, kind: PoolKind::Rbd, place: POOL.into(), reserve: None, ceph: Some(access) };
+        let settings = PoolSettings {
+            name,
+            kind: PoolKind::Rbd,
+            place: POOL.into(),
+            reserve: None,
+            ceph: Some(access),
+            source: None,
+        };
         let watched = WatchedPool::new(settings, Box::new(pool), Records::open(dir.path()).unwrap(), None);
         let status = watched.read_status(PoolHealth::Ok).await.unwrap();
         assert_eq!(status.room, Room { free: ByteSize::gib(1), all: ByteSize::gib(100) });

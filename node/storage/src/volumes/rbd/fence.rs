@@ -23,10 +23,20 @@ use super::{
     names::{Image, LIVE},
     watchers::{nearest, refuse_twins},
 };
-use crate::volumes::{VolumeError, Which, pool::Area, work::Result};
+use crate::volumes::{
+    VolumeError, Which,
+    fence::{Fence, FenceStatus, ImageOwnership, WHOLE},
+    pool::{Area, Pool as _},
+    work::Result,
+};
+use async_trait::async_trait;
 use futures::future::try_join_all;
 use serde::Deserialize;
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+use tokio::time::Instant;
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::{
     digest::Blake3,
@@ -36,18 +46,6 @@ use waifud_model::{
 /// Ten years. A frozen guest writes again when its entry has ended.
 const BLOCKED_FOR_S: &str = "315360000";
 const YEAR_MS: u64 = 31_556_952_000;
-
-/// What the names of a VM's images say to a node that takes itself for its owner. The worst comes last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ImageOwnership {
-    Held,
-    /// They are still named for the node that a failover has replaced.
-    Takeable,
-    /// They are named for the target of a move.
-    Lent,
-    /// Another node has taken them over.
-    Lost,
-}
 
 /// A key of the register.
 struct Entry {
@@ -70,16 +68,29 @@ fn clients_in(register: &[Entry], epoch: u32) -> Vec<(NodeId, String)> {
     register.iter().filter(|entry| entry.epoch == epoch).filter_map(|entry| entry.client.clone()).collect()
 }
 
-impl RbdPool {
-    /// By the last list. `is_meant` chooses the disks.
-    pub(in crate::volumes) async fn image_ownership(
-        &self,
-        vm: VmId,
-        epoch: u32,
-        is_meant: impl Fn(&Which) -> bool,
-    ) -> Result<ImageOwnership> {
+#[async_trait]
+impl Fence for RbdPool {
+    fn has_path(&self, path: &Path) -> bool {
+        path.starts_with(format!("rbd:{}", self.pool))
+    }
+
+    fn heard(&self) -> Option<Instant> {
+        self.memory.lock().heard
+    }
+
+    fn holders(&self) -> Vec<(String, NodeId)> {
+        self.memory.lock().images.values().flatten().map(|image| (self.spec(image), image.node)).collect()
+    }
+
+    async fn look_again(&self) -> Result<()> {
+        self.list().await
+    }
+
+    async fn image_ownership(&self, vm: VmId, epoch: u32, disks: &[Which]) -> Result<ImageOwnership> {
         self.expect(vm, epoch);
-        let disks = self.live(vm).await?.into_iter().filter(|image| image.disk().is_some_and(|which| is_meant(&which)));
+        // A restore that the old node has not carried out leaves it with other disks than the record.
+        let is_meant = |which: Which| which.name().is_none() || disks.contains(&which);
+        let disks = self.live(vm).await?.into_iter().filter(|image| image.disk().is_some_and(is_meant));
         let ownerships = disks.filter(|image| image.node != self.node).map(|image| match image.epoch.cmp(&epoch) {
             std::cmp::Ordering::Less => ImageOwnership::Takeable,
             std::cmp::Ordering::Equal => ImageOwnership::Lent,
@@ -88,21 +99,18 @@ impl RbdPool {
         Ok(ownerships.max().unwrap_or(ImageOwnership::Held))
     }
 
-    /// New images of the VM get this epoch.
-    pub(in crate::volumes) fn expect(&self, vm: VmId, epoch: u32) {
+    fn expect(&self, vm: VmId, epoch: u32) {
         self.memory.lock().epochs.insert(vm, epoch);
     }
 
-    /// For a VM that has left this node.
-    pub(in crate::volumes) fn forget(&self, vm: VmId) {
+    fn forget(&self, vm: VmId) {
         let mut memory = self.memory.lock();
         memory.epochs.remove(&vm);
         memory.clients.remove(&vm);
         memory.notes.retain(|(of, _), _| *of != vm);
     }
 
-    /// The VMs of this node whose images another one has taken over, by the last list.
-    pub(in crate::volumes) fn lost(&self) -> Vec<VmId> {
+    fn lost(&self) -> Vec<VmId> {
         let memory = self.memory.lock();
         let is_lost = |(vm, epoch): &(&VmId, &u32)| {
             let mut images = memory.images.get(&Some(**vm)).into_iter().flatten();
@@ -111,13 +119,12 @@ impl RbdPool {
         memory.epochs.iter().filter(is_lost).map(|(vm, _)| *vm).collect()
     }
 
-    /// Whether [`Self::take`] has something to do.
-    pub(in crate::volumes) async fn has_older(&self, vm: VmId, epoch: u32) -> Result<bool> {
-        Ok(self.live(vm).await?.iter().any(|image| image.epoch < epoch))
+    async fn has_older(&self, vm: VmId, epoch: u32, is_used: bool) -> Result<bool> {
+        Ok(self.live(vm).await?.iter().any(|image| image.epoch < epoch)
+            && (is_used || !self.contents(vm).await?.snapshots.is_empty()))
     }
 
-    /// Gives this node the images of lower epochs. [`Self::fence`] must follow before a guest opens them.
-    pub(in crate::volumes) async fn take(&self, vm: VmId, epoch: u32) -> Result<()> {
+    async fn take(&self, vm: VmId, epoch: u32) -> Result<()> {
         self.list().await?;
         let images = self.live(vm).await?;
         if let Some(newer) = images.iter().find(|image| image.epoch > epoch && image.node != self.node) {
@@ -136,8 +143,7 @@ impl RbdPool {
         try_join_all(images.iter().filter(|image| image.epoch < epoch).map(rename)).await.map(drop)
     }
 
-    /// Shuts out every client that may still write. The VM's guest on this node must be off.
-    pub(in crate::volumes) async fn fence(&self, vm: VmId) -> Result<()> {
+    async fn fence(&self, vm: VmId) -> Result<()> {
         self.list().await?;
         let mut images = self.live(vm).await?;
         images.retain(|image| image.node == self.node);
@@ -147,6 +153,101 @@ impl RbdPool {
         self.remove_keys(vm, register.iter().filter(is_over)).await
     }
 
+    async fn register(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
+        let live = self.live(vm).await?;
+        let image = |path: &PathBuf| match live.iter().find(|image| self.volume(image).path == *path) {
+            Some(image) => self.held(image.clone()),
+            None => Err(VolumeError::NoDisk(path.display().to_string())),
+        };
+        let images = open.iter().filter(|path| self.has_path(path)).map(image).collect::<Result<Vec<_>>>()?;
+        let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
+        let watchers = try_join_all(images.iter().map(|image| self.watchers(image)));
+        let (watchers, register) = tokio::try_join!(watchers, self.register_up_to(vm, epoch))?;
+        if let Some((image, _)) = images.iter().zip(&watchers).find(|(_, watchers)| watchers.is_empty()) {
+            let why = "Ceph does not know the guest's connection to it; if that lasts, stop the VM and start it again";
+            return Err(VolumeError::Unusable { path: self.volume(image).path, why: why.to_owned() });
+        }
+        let clients: Vec<_> = watchers.into_iter().flat_map(nearest).collect();
+        self.memory.lock().clients.insert(vm, clients.clone());
+        let keys = clients.iter().map(|address| format!("client {epoch} {} {address}", self.node));
+        let new = keys.filter(|key| register.iter().all(|entry| entry.key != *key));
+        try_join_all(new.map(async |key| self.set_key(vm, &key, &[]).await)).await?;
+        self.check_names(vm, &images).await
+    }
+
+    async fn lend(&self, vm: VmId, to: NodeId, id: TaskId) -> Result<()> {
+        self.list().await?;
+        let lent = |image: &Image| Image { node: to, mark: id.to_string(), ..image.on(LIVE) };
+        let images = self.live(vm).await?.into_iter().filter(|image| image.mark != id.to_string());
+        let images = images.map(|image| self.held(image)).collect::<Result<Vec<_>>>()?;
+        try_join_all(images.iter().map(async |image| self.give_name(vm, image, &lent(image)).await)).await.map(drop)
+    }
+
+    /// All images get new names, so that no late command of the move finds them.
+    async fn reclaim(&self, vm: VmId, id: TaskId) -> Result<()> {
+        self.list().await?;
+        for image in self.live(vm).await?.iter().filter(|image| image.node == self.node || image.mark == id.to_string())
+        {
+            self.give_name(vm, image, &Image { node: self.node, ..image.on(LIVE) }).await?;
+        }
+        self.memory.lock().notes.retain(|(of, _), _| *of != vm);
+        Ok(())
+    }
+
+    async fn inspect(&self, vm: VmId, _: bool) -> Result<FenceStatus> {
+        self.list().await?;
+        let watchers =
+            |one: Image| async move { if one.disk().is_some() { self.watchers(&one).await } else { Ok(Vec::new()) } };
+        let (watched, register) = tokio::try_join!(self.images_with(Area::Live, vm, watchers), self.entries(vm))?;
+        let (images, watchers): (Vec<_>, Vec<_>) = watched.into_iter().unzip();
+        let epochs = images.iter().map(|image| image.epoch).chain(register.iter().map(|entry| entry.epoch));
+        let is_whole = register.iter().any(|entry| entry.note.as_deref() == Some(WHOLE));
+        Ok(FenceStatus {
+            epoch: epochs.max().unwrap_or_default(),
+            watchers: watchers.concat(),
+            is_locked: false,
+            is_whole,
+        })
+    }
+
+    async fn set_note(&self, vm: VmId, name: &str, content: Option<&[u8]>) -> Result<()> {
+        let Some(epoch) = self.own(LIVE, Some(vm)).await?.iter().map(|image| image.epoch).max() else { return Ok(()) };
+        let (known, digest) = ((vm, name.to_owned()), content.map(Blake3::of));
+        if self.memory.lock().notes.remove(&known) != Some(digest) {
+            let (key, register) = (format!("note {epoch} {name}"), self.register_up_to(vm, epoch).await?);
+            if let Some(content) = content {
+                // The UEFI variables of an Arm guest have 64 MiB, nearly all of them zeros at the end.
+                let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+                self.set_key(vm, &key, &[&(content.len() as u64).to_be_bytes(), &content[..used]].concat()).await?;
+            }
+            let is_old =
+                |entry: &&Entry| entry.note.as_deref() == Some(name) && (content.is_none() || entry.key != key);
+            self.remove_keys(vm, register.iter().filter(is_old)).await?;
+        }
+        self.memory.lock().notes.insert(known, digest);
+        Ok(())
+    }
+
+    async fn notes(&self, vm: VmId) -> Result<Vec<(String, Vec<u8>)>> {
+        let mut register = self.entries(vm).await?;
+        register.sort_by_key(|entry| (entry.note.clone(), std::cmp::Reverse(entry.epoch)));
+        register.dedup_by(|older, newer| older.note == newer.note);
+        let read = async |(name, key): (String, String)| {
+            let stored = self.value(&object_of(vm), &key).await?;
+            let (length, used) = stored
+                .split_first_chunk()
+                .ok_or_else(|| failed(&["rados", "getomapval"], format!("{key} is cut off")))?;
+            let mut content = used.to_vec();
+            content.resize(u64::from_be_bytes(*length).min(1 << 28) as usize, 0);
+            Ok((name, content))
+        };
+        let wanted =
+            register.into_iter().filter_map(|entry| Some((entry.note.filter(|name| name != WHOLE)?, entry.key)));
+        try_join_all(wanted.map(read).collect::<Vec<_>>()).await
+    }
+}
+
+impl RbdPool {
     /// The client of a guest that a failover has replaced. It may only be frozen, so it stays in the register.
     fn replaced_client(&self, entry: &Entry, epoch: u32) -> Option<String> {
         entry.client.clone().filter(|(node, _)| entry.epoch < epoch && *node != self.node).map(|(_, address)| address)
@@ -218,29 +319,6 @@ impl RbdPool {
         Err(failed(&BLOCKLIST, "its blocklist does not keep the entries for the old guest".to_owned()))
     }
 
-    /// Registers the clients of a guest that has these disks open. Only afterwards may it run.
-    pub(in crate::volumes) async fn register(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
-        let live = self.live(vm).await?;
-        let image = |path: &PathBuf| match live.iter().find(|image| self.volume(image).path == *path) {
-            Some(image) => self.held(image.clone()),
-            None => Err(VolumeError::NoDisk(path.display().to_string())),
-        };
-        let images = open.iter().filter(|path| self.has_path(path)).map(image).collect::<Result<Vec<_>>>()?;
-        let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
-        let watchers = try_join_all(images.iter().map(|image| self.watchers(image)));
-        let (watchers, register) = tokio::try_join!(watchers, self.register_up_to(vm, epoch))?;
-        if let Some((image, _)) = images.iter().zip(&watchers).find(|(_, watchers)| watchers.is_empty()) {
-            let why = "Ceph does not know the guest's connection to it; if that lasts, stop the VM and start it again";
-            return Err(VolumeError::Unusable { path: self.volume(image).path, why: why.to_owned() });
-        }
-        let clients: Vec<_> = watchers.into_iter().flat_map(nearest).collect();
-        self.memory.lock().clients.insert(vm, clients.clone());
-        let keys = clients.iter().map(|address| format!("client {epoch} {} {address}", self.node));
-        let new = keys.filter(|key| register.iter().all(|entry| entry.key != *key));
-        try_join_all(new.map(async |key| self.set_key(vm, &key, &[]).await)).await?;
-        self.check_names(vm, &images).await
-    }
-
     async fn check_names(&self, vm: VmId, images: &[Image]) -> Result<()> {
         self.list().await?;
         let now = self.live(vm).await?;
@@ -248,42 +326,11 @@ impl RbdPool {
         gone.map_or(Ok(()), |image| Err(VolumeError::HeldElsewhere(self.spec(image))))
     }
 
-    /// Names the images of a VM for the target of its move. A guest that has them open goes on.
-    pub(in crate::volumes) async fn lend(&self, vm: VmId, to: NodeId, id: TaskId) -> Result<()> {
-        self.list().await?;
-        let lent = |image: &Image| Image { node: to, mark: id.to_string(), ..image.on(LIVE) };
-        let images = self.live(vm).await?.into_iter().filter(|image| image.mark != id.to_string());
-        let images = images.map(|image| self.held(image)).collect::<Result<Vec<_>>>()?;
-        try_join_all(images.iter().map(async |image| self.give_name(vm, image, &lent(image)).await)).await.map(drop)
-    }
-
-    /// For a move that was undone. All images get new names, so that no late command of the move finds them.
-    pub(in crate::volumes) async fn reclaim(&self, vm: VmId, id: TaskId) -> Result<()> {
-        self.list().await?;
-        for image in self.live(vm).await?.iter().filter(|image| image.node == self.node || image.mark == id.to_string())
-        {
-            self.give_name(vm, image, &Image { node: self.node, ..image.on(LIVE) }).await?;
-        }
-        self.memory.lock().notes.retain(|(of, _), _| *of != vm);
-        Ok(())
-    }
-
     /// Takes the clients of this node's guest from the register, because it has ended. That keeps the blocklist short.
     pub(in crate::volumes) async fn sign_off(&self, vm: VmId) -> Result<()> {
         let register = self.entries(vm).await?;
         self.remove_keys(vm, register.iter().filter(|entry| entry.client.iter().any(|(node, _)| *node == self.node)))
             .await
-    }
-
-    /// The highest epoch of a VM's images, and the addresses of the clients that have them open. It uses no cache.
-    pub(in crate::volumes) async fn inspect(&self, vm: VmId) -> Result<(u32, Vec<String>)> {
-        self.list().await?;
-        let watchers =
-            |one: Image| async move { if one.disk().is_some() { self.watchers(&one).await } else { Ok(Vec::new()) } };
-        let (watched, register) = tokio::try_join!(self.images_with(Area::Live, vm, watchers), self.entries(vm))?;
-        let (images, watchers): (Vec<_>, Vec<_>) = watched.into_iter().unzip();
-        let epochs = images.iter().map(|image| image.epoch).chain(register.iter().map(|entry| entry.epoch));
-        Ok((epochs.max().unwrap_or_default(), watchers.concat()))
     }
 
     /// A watch ends half a minute after its client last reached Ceph.
@@ -294,48 +341,6 @@ impl RbdPool {
         }
         let status: Status = self.json(&["rbd", "status", &image.to_string()]).await?;
         Ok(status.watchers.into_iter().map(|watcher| watcher.address).collect())
-    }
-
-    /// Writes or removes a note, if this node has images of the VM. A replaced node cannot change what the next one reads.
-    pub(in crate::volumes) async fn set_note(&self, vm: VmId, name: &str, content: Option<&[u8]>) -> Result<()> {
-        let Some(epoch) = self.own(LIVE, Some(vm)).await?.iter().map(|image| image.epoch).max() else { return Ok(()) };
-        let (known, digest) = ((vm, name.to_owned()), content.map(Blake3::of));
-        if self.memory.lock().notes.remove(&known) != Some(digest) {
-            let (key, register) = (format!("note {epoch} {name}"), self.register_up_to(vm, epoch).await?);
-            if let Some(content) = content {
-                // The UEFI variables of an Arm guest have 64 MiB, nearly all of them zeros at the end.
-                let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-                self.set_key(vm, &key, &[&(content.len() as u64).to_be_bytes(), &content[..used]].concat()).await?;
-            }
-            let is_old =
-                |entry: &&Entry| entry.note.as_deref() == Some(name) && (content.is_none() || entry.key != key);
-            self.remove_keys(vm, register.iter().filter(is_old)).await?;
-        }
-        self.memory.lock().notes.insert(known, digest);
-        Ok(())
-    }
-
-    /// The notes of a VM whose names are wanted.
-    pub(in crate::volumes) async fn notes(
-        &self,
-        vm: VmId,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Vec<(String, Vec<u8>)>> {
-        let mut register = self.entries(vm).await?;
-        register.sort_by_key(|entry| (entry.note.clone(), std::cmp::Reverse(entry.epoch)));
-        register.dedup_by(|older, newer| older.note == newer.note);
-        let read = async |(name, key): (String, String)| {
-            let stored = self.value(&object_of(vm), &key).await?;
-            let (length, used) = stored
-                .split_first_chunk()
-                .ok_or_else(|| failed(&["rados", "getomapval"], format!("{key} is cut off")))?;
-            let mut content = used.to_vec();
-            content.resize(u64::from_be_bytes(*length).min(1 << 28) as usize, 0);
-            Ok((name, content))
-        };
-        let wanted =
-            register.into_iter().filter_map(|entry| Some((entry.note.filter(|name| is_wanted(name))?, entry.key)));
-        try_join_all(wanted.map(read).collect::<Vec<_>>()).await
     }
 
     /// The registered clients of an epoch, with their nodes.

@@ -10,6 +10,9 @@ use waifud_model::{failover::FenceRights, size::ByteSize};
 /// An address for documentation (RFC 5737), with a nonce, so that it stands for no whole host.
 const NO_CLIENT: &str = "198.51.100.255:0/1";
 
+/// Ceph's health checks that mean that data or a daemon is missing. Its other warnings may last for months.
+const WEAKNESSES: [&str; 4] = ["MON_DOWN", "OSD_DOWN", "PG_AVAILABILITY", "PG_DEGRADED"];
+
 /// What Ceph denies this node, and the remedy, as text for users.
 #[derive(Debug, Clone)]
 pub struct MissingRight {
@@ -22,6 +25,16 @@ fn says(error: &VolumeError, words: &str) -> bool {
 }
 
 impl RbdPool {
+    /// Ceph's words for those checks, and for its errors. A muted one does not count.
+    pub(in crate::volumes) async fn weakness(&self) -> Result<Option<String>> {
+        let report: serde_json::Value = self.json(&["ceph", "health"]).await?;
+        let checks = report["checks"].as_object().into_iter().flatten().filter(|(code, check)| {
+            (WEAKNESSES.contains(&code.as_str()) || check["severity"] == "HEALTH_ERR") && check["muted"] != true
+        });
+        let said = Vec::from_iter(checks.map(|(code, check)| check["summary"]["message"].as_str().unwrap_or(code)));
+        Ok((!said.is_empty()).then(|| said.join("; ")))
+    }
+
     /// Without the id and the mark.
     pub(super) async fn health(&self) -> Result<Examined> {
         let command = ["ceph", "df", "detail"];

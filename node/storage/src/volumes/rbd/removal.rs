@@ -8,6 +8,7 @@ use super::{
 };
 use crate::volumes::{
     VolumeError,
+    fence::Fence as _,
     work::{Result, unique},
 };
 use futures::future::try_join_all;

@@ -4,11 +4,15 @@
 //! because Ceph has no command that could exclude it: a `blocklist rm` so late that it removes the next node's entry.
 
 use super::{
-    CephAccess, ImageOwnership, RbdPool,
+    CephAccess, RbdPool,
     client::{Client, failed},
     names::{Image, LIVE, content_of},
 };
-use crate::volumes::{VolumeError, Which, work::Result};
+use crate::volumes::{
+    VolumeError, Which,
+    fence::{Fence as _, ImageOwnership},
+    work::Result,
+};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -203,10 +207,10 @@ impl Host {
     async fn start(&self, pool: &RbdPool, vm: VmId, epoch: u32) -> Result<bool> {
         self.destroy_guest();
         pool.list().await?;
-        if pool.image_ownership(vm, epoch, |_| true).await? > ImageOwnership::Takeable {
+        if pool.image_ownership(vm, epoch, &[]).await? > ImageOwnership::Takeable {
             return Ok(false);
         }
-        let is_failover = pool.has_older(vm, epoch).await?;
+        let is_failover = pool.has_older(vm, epoch, true).await?;
         if is_failover {
             pool.take(vm, epoch).await?;
         }

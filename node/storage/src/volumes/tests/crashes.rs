@@ -18,7 +18,12 @@ pub(in crate::volumes) fn crash_point(vm: VmId) -> Result<()> {
 }
 
 /// Runs `operation` with so many changes, and restarts the node. Returns true if it needed more.
-async fn crashes(node: &mut Node, vm: &Vm, changes: u32, operation: impl AsyncFn(&Node) -> Result<()>) -> bool {
+pub(super) async fn crashes(
+    node: &mut Node,
+    vm: &Vm,
+    changes: u32,
+    operation: impl AsyncFn(&Node) -> Result<()>,
+) -> bool {
     LEFT.lock().insert(vm.id, changes);
     let result = operation(node).await;
     LEFT.lock().remove(&vm.id);

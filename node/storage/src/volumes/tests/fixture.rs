@@ -1,7 +1,7 @@
 //! A node with the default pool and the pool under test, and a VM in it.
 //!
-//! The pool is a temporary directory, unless `WAIFUD_TEST_POOL` names another directory, a ZFS dataset, or after `rbd:`
-//! the directory of a Ceph (`tests/lab/pools.sh`).
+//! The pool is a temporary directory, unless `WAIFUD_TEST_POOL` names another directory, a ZFS dataset, after `nfs:` a share,
+//! or after `rbd:` the directory of a Ceph (`tests/lab/pools.sh`).
 
 use super::{mib, record};
 use crate::owner::Owner;
@@ -13,7 +13,7 @@ use crate::volumes::{
     work::{Result, format_name, names_in, unique},
 };
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     fs,
     ops::Range,
     os::unix::fs::FileExt as _,
@@ -39,6 +39,8 @@ type Cells = [u8; 4];
 thread_local! {
     /// Set while a test runs without QEMU, as the simulation does.
     pub(super) static FAKE: RefCell<Option<FakeFiles>> = const { RefCell::new(None) };
+    /// Set while a temporary directory stands for a share.
+    pub(super) static IS_SHARE: Cell<bool> = const { Cell::new(false) };
 }
 
 fn fake() -> Option<FakeFiles> {
@@ -66,6 +68,7 @@ pub(super) fn claimant(node: u64, data: &str) -> Claimant {
 }
 
 pub(super) struct Node {
+    pub(super) number: u64,
     pub(super) dir: TempDir,
     pub(super) settings: PoolSettings,
     pub(super) pools: Pools,
@@ -79,17 +82,20 @@ impl Node {
 
     pub(super) fn below(parent: Option<String>) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let parent = parent.unwrap_or(dir.path().display().to_string());
+        let parent = parent.unwrap_or(format!("{}{}", if IS_SHARE.get() { "nfs:" } else { "" }, dir.path().display()));
         let (kind, place, ceph) = match parent.strip_prefix("rbd:").map(Path::new) {
             Some(ceph) => {
                 let (config, keyring) = (ceph.join("ceph.conf"), ceph.join("admin.keyring"));
                 (PoolKind::Rbd, unique(), Some(CephAccess { user: "admin".to_owned(), config, keyring }))
             }
+            None if let Some(share) = parent.strip_prefix("nfs:") => {
+                (PoolKind::Nfs, format!("{share}/{}", unique()), None)
+            }
             None if parent.starts_with('/') => (PoolKind::Dir, format!("{parent}/{}", unique()), None),
             None => (PoolKind::Zfs, format!("{parent}/{}", unique()), None),
         };
         match kind {
-            PoolKind::Dir => {}
+            PoolKind::Dir | PoolKind::Nfs => {}
             PoolKind::Zfs => drop(run("zfs", &["create", &place])),
             PoolKind::Rbd => {
                 let script = "ceph osd pool create $0 1 && rbd pool init $0 &&
@@ -97,23 +103,30 @@ impl Node {
                 run("timeout", &["120", "sh", "-c", script, &place]);
             }
         }
+        Self::with(
+            1,
+            dir,
+            PoolSettings { name: tested(), kind, place, reserve: Some(ByteSize::ZERO), ceph, source: None },
+        )
+    }
+
+    pub(super) fn with(number: u64, dir: TempDir, settings: PoolSettings) -> Self {
         let image = dir.path().join("images/base.raw");
         fs::create_dir(dir.path().join("images")).unwrap();
         fs::write(&image, [IMAGE; 512]).unwrap();
-        let settings = PoolSettings { name: tested(), kind, place, reserve: Some(ByteSize::ZERO), ceph };
-        Self { pools: Self::open(dir.path(), &settings), dir, settings, image }
+        Self { pools: Self::open(number, dir.path(), &settings), number, dir, settings, image }
     }
 
-    fn open(dir: &Path, settings: &PoolSettings) -> Pools {
+    fn open(number: u64, dir: &Path, settings: &PoolSettings) -> Pools {
         let open_fake = |files: FakeFiles| files.pools(&dir.join("volumes"), Some(ByteSize::ZERO)).unwrap();
         fake()
             .map_or_else(|| super::open(dir), open_fake)
-            .with(std::slice::from_ref(settings), claimant(1, "first"), &NodePools::new())
+            .with(std::slice::from_ref(settings), claimant(number, "first"), &NodePools::new())
             .unwrap()
     }
 
     pub(super) fn restart(&mut self) {
-        self.pools = Self::open(self.dir.path(), &self.settings);
+        self.pools = Self::open(self.number, self.dir.path(), &self.settings);
     }
 
     /// A new VM with a root disk in the pool under test.
@@ -284,6 +297,10 @@ impl Node {
         let place = &self.settings.place;
         let all = match self.settings.kind {
             PoolKind::Dir => names_in(Path::new(place)).unwrap(),
+            PoolKind::Nfs => {
+                let files = run("find", &[place, "-mindepth", "2", "-type", "f", "!", "-name", "note.*"]);
+                files.lines().map(str::to_owned).collect()
+            }
             PoolKind::Zfs => {
                 run("zfs", &["list", "-Hr", "-t", "volume", "-o", "name", place]).lines().map(str::to_owned).collect()
             }

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, fs, os::unix::fs::symlink, path::Path, slice, s
 use waifud_model::{
     ids::{NodeId, VmId},
     name::{NodeName, PoolName},
-    storage::{NodePools, PoolKind, PoolRecord},
+    storage::{NodePools, PoolRecord},
     vm::Vm,
 };
 
@@ -77,8 +77,17 @@ impl Node {
 
     async fn record(&self) -> NodePools {
         let id = self.id().await;
-        [(tested(), PoolRecord { kind: self.settings.kind, id, capacity: Default::default(), chains_snapshots: false })]
-            .into()
+        [(
+            tested(),
+            PoolRecord {
+                kind: self.settings.kind,
+                id,
+                capacity: Default::default(),
+                chains_snapshots: false,
+                is_unproven: false,
+            },
+        )]
+        .into()
     }
 
     /// Returns the command that the refusal ends with.
@@ -99,7 +108,7 @@ impl Node {
 #[tokio::test]
 async fn any_pool_stays_with_its_machine_until_it_is_handed_over() {
     let mut first = Node::new();
-    if first.settings.kind == PoolKind::Rbd {
+    if first.settings.kind.is_shareable() {
         // All nodes use it.
         return assert_eq!(first.id().await, first.beside(claimant(2, "second"), &NodePools::new()).id().await);
     }

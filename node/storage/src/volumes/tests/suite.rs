@@ -224,14 +224,14 @@ async fn pool_without_its_id_is_left_alone() {
     let own = node.pools.status(&tested()).await.unwrap().id;
     let set_id = |node: &mut Node, id: &str| {
         match node.settings.kind {
-            PoolKind::Dir => fs::write(format!("{place}/pool-id"), id).unwrap(),
+            PoolKind::Dir | PoolKind::Nfs => fs::write(format!("{place}/pool-id"), id).unwrap(),
             PoolKind::Zfs => drop(run("zfs", &["set", &format!("waifud:pool={id}"), &format!("{place}/waifud")])),
             PoolKind::Rbd => drop(run("sh", &["-c", &format!("echo {id} tested | rados -p {place} put waifud-id -")])),
         }
         node.restart();
     };
     set_id(&mut node, "other");
-    let advice = if node.settings.kind == PoolKind::Rbd { "tested.pool" } else { &own };
+    let advice = if node.settings.kind.is_shareable() { "tested.pool" } else { &own };
     let before = node.stored();
     for result in
         [node.ensure(&vm).await, node.ensure(&planned()).await, node.pools.remove_disk(vm.id, &Which::Root(1)).await]
@@ -264,7 +264,7 @@ async fn missing_disk_is_not_created_again() {
                 "elsewhere",
             ],
         )),
-        PoolKind::Dir => fs::remove_file(&node.volumes(&vm).await[0].path).unwrap(),
+        PoolKind::Dir | PoolKind::Nfs => fs::remove_file(&node.volumes(&vm).await[0].path).unwrap(),
         PoolKind::Zfs => {
             drop(run("zfs", &["rename", &node.stored()[0], &format!("{}/elsewhere", node.settings.place)]))
         }
@@ -279,6 +279,13 @@ async fn two_hundred_clones_are_created_at_once() {
     assert_eq!(node.stored().len(), 200);
     node.write(&vms[0], 0, 1).await;
     assert_eq!([node.read(&vms[0]).await, node.read(&vms[199]).await], [[1, 0, 0, 0], [IMAGE, 0, 0, 0]]);
+}
+
+#[test]
+fn pools_on_a_share_pass_this_suite() {
+    super::fixture::IS_SHARE.set(true);
+    pools_of_the_simulation_pass_this_suite();
+    super::fixture::IS_SHARE.set(false);
 }
 
 /// All but the test of the space that real files take.

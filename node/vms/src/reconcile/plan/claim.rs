@@ -1,7 +1,7 @@
-//! Plans what a node must do before it may treat a VM's disks as its own. Another node may have taken the VM over, its images on
-//! Ceph may still be named for the old one, or a domain that is being imported may have them open.
+//! Plans what a node must do before it may treat a VM's disks as its own. Another node may have taken the VM over, its shared
+//! disks may still be named for the old one, or a domain that is being imported may have them open.
 //!
-//! This comes before the domain is observed, because libvirt may hang on a guest that has lost Ceph, and that guest must go.
+//! This comes before the domain is observed, because libvirt may hang on a guest that has lost its pool, and that guest must go.
 
 use super::Obstacle;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
@@ -24,9 +24,9 @@ pub struct Claims {
     /// Its guest may send only while its lease is renewed.
     pub has_lease: bool,
     pub import: Import,
-    /// None if it has no disks on Ceph.
+    /// None if it has no shared disks.
     pub images: Option<ImageOwnership>,
-    /// It is all on Ceph, yet this node's own pools have disks of it.
+    /// It is all in shared pools, yet this node's own pools have disks of it.
     pub has_former_disks: bool,
     /// Its disks outside the pools.
     pub user_disks: BTreeSet<PathBuf>,
@@ -74,7 +74,7 @@ pub enum ClaimStep {
     TakeImages,
     /// Register the guest's clients of Ceph that are not yet. A disk that was attached is a client of its own.
     RegisterNewClients,
-    /// Store on Ceph what another node needs for a failover.
+    /// Store in its shared pools what another node needs for a failover.
     ShareState,
     /// Record how far an interrupted merge or move of a disk got.
     Settle,
@@ -93,7 +93,7 @@ pub(in crate::reconcile) fn plan_claim(vm: &Vm, seen: &Claims, asked: Option<Dur
     let then = ownership(vm, seen.owner, &mut steps)
         .or_else(|| lease(vm, seen, &mut steps))
         .or_else(|| import(vm, &seen.import, asked, &mut steps))
-        .or_else(|| ceph(vm, seen, &mut steps));
+        .or_else(|| shared(vm, seen, &mut steps));
     if then.is_none() {
         steps.push(ClaimStep::Settle);
     }
@@ -184,7 +184,7 @@ fn next(domain: &ForeignDomain, imported: &Imported) -> Next {
     }
 }
 
-fn ceph(vm: &Vm, seen: &Claims, steps: &mut Vec<ClaimStep>) -> Option<Then> {
+fn shared(vm: &Vm, seen: &Claims, steps: &mut Vec<ClaimStep>) -> Option<Then> {
     let hold = |why| {
         let remedy =
             format!("If this lasts, see waifuctl doctor; to start it anyway: waifuctl failover {} --force", vm.name);
@@ -199,14 +199,14 @@ fn ceph(vm: &Vm, seen: &Claims, steps: &mut Vec<ClaimStep>) -> Option<Then> {
     }
     match seen.images {
         Some(ImageOwnership::Lost) => {
-            return hold("another node has taken its disks on Ceph over, which this node's state lacks");
+            return hold("another node has taken its shared disks over, which this node's state lacks");
         }
         // The move lends them, and takes them back if it is undone.
         _ if vm.moves.current.is_some() => return None,
         Some(ImageOwnership::Lent) => {
-            return hold("a move that this node's state lacks has given its disks on Ceph to another node");
+            return hold("a move that this node's state lacks has given its shared disks to another node");
         }
-        // Also without disks on Ceph, because it may have snapshots there.
+        // Also without shared disks, because it may have snapshots there.
         _ if vm.moves.epoch > 0 => steps.push(ClaimStep::TakeImages),
         _ => {}
     }

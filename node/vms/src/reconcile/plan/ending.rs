@@ -6,7 +6,7 @@
 use std::net::Ipv4Addr;
 use waifud_model::{
     ids::TaskId,
-    vm::{Desired, Vm},
+    vm::{Desired, Phase, Vm},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub enum EndStep {
     Adopt,
     /// Merge the files that the move has put on top of the disks.
     MergeCovers,
-    /// Name the images on Ceph for this node again.
+    /// Name the shared disks for this node again.
     ReclaimImages,
     /// Close what libvirt has opened for the move.
     CloseChannels,
@@ -104,8 +104,10 @@ pub(in crate::reconcile) fn plan_ending(ending: &Ending) -> Vec<EndStep> {
     let steps: &[_] = match (is_incoming, outcome, here) {
         (_, Open, _) => return Vec::new(),
         (true, Undone, _) => &[RemoveGuest, DiscardCopy],
-        // The guest stands still until it is resumed, so that comes first.
-        (true, _, Some(vm)) if vm.desired == Desired::Running => &[ResumeArrived, Adopt, CloseChannels],
+        // The guest stands still until it is resumed, so that comes first. One that cannot be resumed can still be deleted.
+        (true, _, Some(vm)) if vm.desired == Desired::Running && vm.phase == Phase::Live => {
+            &[ResumeArrived, Adopt, CloseChannels]
+        }
         (true, _, Some(_)) => &[Adopt, CloseChannels],
         // The VM was deleted or has failed over since. The next pass sees to that.
         (true, Switched, None) => &[],

@@ -5,7 +5,7 @@
 //! ```text
 //!   desired: running   EnsureImage ─ EnsureRoot ─ EnsureDisk… ─ ReserveAddress ─ DefineDomain ─ Start ──► running
 //!                      running with differences: Adjust…, or they wait for the next start
-//!            on Ceph   … DefineDomain ─ Fence ─ Start (paused) ─ Resume (registers first)
+//!            shared    … DefineDomain ─ Fence ─ Start (paused) ─ Resume (registers first)
 //!            reboot    what the next start needs ─ Shutdown ─ (grace) ─ ForceStop ─ as above
 //!            recreate  the same with a new root disk ─ ForceStop ─ SaveReplaced ─ as above ─ RemoveOldRoots
 //!            paused    as running, but started paused, or Suspend ────────────────────────────────────► paused
@@ -77,7 +77,10 @@ pub struct Observed {
     /// Its disks outside the pools, which must not grow.
     pub user_disks: BTreeSet<PathBuf>,
     pub devices: SeenDevices,
-    pub is_on_ceph: bool,
+    /// Whether it has a disk in a shared pool.
+    pub has_shared: bool,
+    /// Whether its guest is paused by a disk error, although its NFS server takes other writes.
+    pub has_dropped_locks: bool,
     /// Whether a guest that starts now gets KVM.
     pub has_kvm: bool,
 }
@@ -241,10 +244,10 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
     fence(migration::restrict(plan, vm, seen), vm, seen)
 }
 
-/// On Ceph, all earlier guests are shut out first. The new one starts paused, and a resume registers it, so that the next
+/// In a shared pool, all earlier guests are shut out first. The new one starts paused, and a resume registers it, so that the next
 /// failover can shut it out in turn. Ceph's locks would not do: their holder hands them over to any client that asks.
 fn fence(mut plan: Plan, vm: &Vm, seen: &Observed) -> Plan {
-    if seen.is_on_ceph && plan.starts_guest(seen) {
+    if seen.has_shared && plan.starts_guest(seen) {
         plan.steps.retain(|step| *step != Step::Start);
         plan.steps.extend([Step::Fence, Step::Start]);
         if vm.desired != Desired::Paused {

@@ -123,6 +123,10 @@ fn keep_on(
         (DomainState::Paused(PauseReason::Asked), Desired::Running) => steps.push(Step::Resume),
         (DomainState::Paused(PauseReason::Busy), Desired::Running) => hold = Some(Hold::Busy),
         (DomainState::Paused(PauseReason::DiskError), Desired::Running) => match recent.resumed {
+            // A resume has not helped, so it was no full disk.
+            Some(_) if seen.has_dropped_locks => {
+                return Plan::act(VmState::Stopping, vec![Step::ReportLostLocks, Step::ForceStop]);
+            }
             Some(ago) if ago < timeouts.resume_again => hold = Some(Hold::DiskError(timeouts.resume_again - ago)),
             _ => steps.push(Step::Resume),
         },

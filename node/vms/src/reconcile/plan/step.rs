@@ -31,7 +31,7 @@ pub enum Step {
     RemoveOldRoots,
     ReserveAddress,
     DefineDomain,
-    /// Shut all clients out of its disks on Ceph.
+    /// Shut all other guests out of its shared disks.
     Fence,
     /// Start the guest. If it is on, only record that it also satisfies this generation.
     Start,
@@ -42,6 +42,8 @@ pub enum Step {
     Shutdown,
     ForceStop,
     ReportShutDown,
+    /// Report why a guest on NFS is forced off.
+    ReportLostLocks,
     /// Report that it stays off because it is not started with its host.
     ReportNotStarted,
     Undefine,
@@ -199,6 +201,7 @@ impl fmt::Display for Step {
             Self::Shutdown => "asking the guest to shut down",
             Self::ForceStop => "forcing the guest off",
             Self::ReportShutDown => "reporting that the guest shut itself down",
+            Self::ReportLostLocks => "reporting that the guest has lost its locks",
             Self::ReportNotStarted => "reporting that the guest was not started with its host",
             Self::Undefine => "removing the domain",
             Self::HandOver => "handing over the disks",

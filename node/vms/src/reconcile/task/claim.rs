@@ -15,7 +15,7 @@ use waifud_model::vm::{Desired, Phase};
 pub(super) struct Claimed {
     pub(super) obstacle: Option<Obstacle>,
     pub(super) user_disks: BTreeSet<PathBuf>,
-    pub(super) is_on_ceph: bool,
+    pub(super) has_shared: bool,
 }
 
 impl Task {
@@ -43,7 +43,7 @@ impl Task {
         loop {
             let seen = jobs.claims(desired).await?;
             let (steps, then) = plan_claim(vm, &seen, self.asked_domain.map(|at| at.elapsed()));
-            claimed.is_on_ceph = seen.images.is_some();
+            claimed.has_shared = seen.images.is_some();
             claimed.user_disks = seen.user_disks;
             for step in steps {
                 jobs.claim(vm, step).await?;

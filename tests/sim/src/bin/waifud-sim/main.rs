@@ -63,6 +63,9 @@ struct Scenario {
     /// The same with VMs on Ceph, whose nodes are lost or emptied
     #[arg(long, group = "product")]
     failovers: bool,
+    /// The same with a VM on NFS, whose host or server is lost
+    #[arg(long, group = "product")]
+    shares: bool,
     /// The same with one VM that fails over to its replica by itself
     #[arg(long, group = "product")]
     leases: bool,
@@ -72,12 +75,18 @@ struct Scenario {
     /// The same with two VMs that take turns with a disk of their host
     #[arg(long, group = "product")]
     devices: bool,
+    /// The same with a pool of the cluster that is added, used and deleted
+    #[arg(long, group = "product")]
+    pools: bool,
     /// The same with hosts that reboot in turn, and then shut down together
     #[arg(long, group = "product")]
     power: bool,
     /// The same with schedules in clock time, across both changes of summer time; and a VM that expires
     #[arg(long, group = "product")]
     schedules: bool,
+    /// The same with an app whose updates are interrupted
+    #[arg(long, group = "product")]
+    apps: bool,
     /// Simulate only the pools of a VM and of its replica, which is much quicker
     #[arg(long, group = "product")]
     rounds: bool,
@@ -97,8 +106,11 @@ impl Scenario {
             (self.leases, Product::Leases),
             (self.healing, Product::Healing),
             (self.devices, Product::Devices),
+            (self.shares, Product::Shares),
+            (self.pools, Product::Pools),
             (self.power, Product::Power),
             (self.schedules, Product::Schedules),
+            (self.apps, Product::Apps),
             (self.rounds, Product::Rounds),
         ];
         all.into_iter().find_map(|(is_chosen, product)| is_chosen.then_some(product))

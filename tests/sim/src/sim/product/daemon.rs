@@ -1,6 +1,6 @@
 //! A machine, and the daemon that runs on it.
 
-use super::{line::Line, process::Process};
+use super::{apps::Guests, line::Line, process::Process};
 use crate::sim::{
     Planted,
     fabric::Fabric,
@@ -57,12 +57,15 @@ use waifud_storage::{
     },
 };
 use waifud_vms::reconcile::{Clock as _, DomainDefaults, SystemClock};
+use waifud_web::{App, Parts};
 
 pub(super) const CLUSTER: [u8; 16] = [7; 16];
 /// The pools of each machine, and their directories.
 pub(super) const POOLS: [(&str, &str); 2] = [("default", "volumes"), ("fast", "fast")];
 /// Small, so that a few sectors fill a pool.
 pub(super) const RESERVE: ByteSize = ByteSize::bytes(4096);
+/// The name of the pool on NFS, and of a host's link to the server.
+pub(super) const SHARE: &str = "nas";
 const KEYRING: &str = "keyring";
 pub(super) const KEEP_DELETED: Duration = Duration::from_mins(5);
 
@@ -76,6 +79,8 @@ pub(super) struct Host {
     pub(super) network: Arc<FakeNetwork>,
     pub(super) outbox: Arc<Outbox>,
     pub(super) button: Arc<super::power::Button>,
+    pub(super) has_apps: bool,
+    pub(super) has_share: bool,
     planted: Option<Planted>,
 }
 
@@ -107,6 +112,8 @@ impl Host {
             network: Arc::default(),
             outbox: Arc::default(),
             button: Arc::default(),
+            has_apps: false,
+            has_share: false,
             planted,
         })
     }
@@ -114,9 +121,17 @@ impl Host {
     pub(super) fn pools(&self) -> Result<Pools> {
         let [default, (name, dir)] = POOLS;
         let place = self.dir.join(dir).display().to_string();
-        let second =
-            PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE), ceph: None };
-        let mut named = vec![second];
+        let second = PoolSettings {
+            name: name.parse()?,
+            kind: PoolKind::Dir,
+            place,
+            reserve: Some(RESERVE),
+            ceph: None,
+            source: None,
+        };
+        let place = self.dir.join(SHARE).join("cluster").display().to_string();
+        let share = PoolSettings { name: SHARE.parse()?, kind: PoolKind::Nfs, place, ..second.clone() };
+        let mut named = Vec::from_iter([second].into_iter().chain(self.has_share.then_some(share)));
         if self.files.ceph.is_some() {
             let ceph =
                 Some(CephAccess { user: "waifud".to_owned(), config: PathBuf::new(), keyring: self.dir.join(KEYRING) });
@@ -126,6 +141,7 @@ impl Host {
                 place: POOL.to_owned(),
                 reserve: None,
                 ceph,
+                source: None,
             });
         }
         let pools = self.files.pools(&self.dir.join(default.1), Some(RESERVE))?;
@@ -296,7 +312,11 @@ async fn assemble(
     let absent = Arc::new(Absent);
     let ports =
         OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
-    let app = vms.app(&config, ports);
+    let mut app = vms.app(&config, ports);
+    if host.has_apps {
+        app = App::new(Parts { agents: Arc::new(Guests(host.hypervisor.clone())), ..Parts::clone(&app) });
+        tokio::spawn(waifud_web::maintain_apps(app.clone()));
+    }
     tokio::spawn(waifud_control::failover::maintain(app.control.clone()));
     tokio::spawn(waifud_control::safety::maintain(app.control.clone()));
     tokio::spawn(waifud_control::power::maintain(app.control.clone()));

@@ -8,6 +8,7 @@
 //!
 //! It needs `waifud-sim`, which gives the product the simulated wall clock.
 
+mod apps;
 mod audit;
 mod backup_verbs;
 mod backups;
@@ -23,11 +24,13 @@ mod leases;
 mod ledger;
 mod line;
 mod moves;
+mod pools;
 mod power;
 mod process;
 mod replicas;
 mod rounds;
 mod schedules;
+mod shares;
 mod stored;
 mod user;
 mod verbs;
@@ -53,14 +56,24 @@ pub(super) fn play(run: Run, scenario: Product) -> Result<Outcome> {
         Product::Power => power::steps,
         Product::Schedules => |user: &mut User| schedules::steps(user).and_then(|()| expiry::steps(user)),
         Product::Devices => devices::steps,
+        Product::Pools => pools::steps,
+        Product::Shares => shares::steps,
+        Product::Apps => apps::steps,
         Product::Rounds => return rounds::play(run),
     };
     let mut user = User::new(Cluster::create(run, (scenario == Product::Failovers).then(Default::default))?)?;
-    // The fake Ceph and the disks of hosts store no bytes that the ledger could check. The runs with leases and
-    // with schedules check their own.
+    // The fake Ceph and the disks of hosts store no bytes that the ledger could check. The runs with leases,
+    // schedules, apps, pools and shares check their own.
     let redeem = if matches!(
         scenario,
-        Product::Failovers | Product::Devices | Product::Leases | Product::Healing | Product::Schedules
+        Product::Failovers
+            | Product::Devices
+            | Product::Leases
+            | Product::Healing
+            | Product::Schedules
+            | Product::Apps
+            | Product::Pools
+            | Product::Shares
     ) {
         |_: &mut User| Ok(())
     } else {

@@ -1,5 +1,6 @@
-//! The hosts reboot in turn, and then the cluster shuts down, while guests write and faults strike.
+//! The hosts reboot or are updated in turn, and then the cluster shuts down, while guests write and faults strike.
 //!
+//! A host is updated only after the earlier ones are done, and none after one that has failed.
 //! A host goes down only once for each request, and in a reboot only without guests and after the earlier one is back. In a shutdown,
 //! a guest outlives those that start after it. In the end each VM is where and as it was, with all that its guest has written.
 
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value::Null, json};
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
 use waifud_api::{power::Reboot, vm::Vm};
@@ -22,7 +23,7 @@ use waifud_control::ports::{HostSwitch, Switch};
 use waifud_model::{
     backup::{BackupCommand, Notify},
     command::Command,
-    ids::VmId,
+    ids::{TaskId, VmId},
     name::NodeName,
     observed::VmState,
     reboot::PATIENCE,
@@ -35,6 +36,9 @@ pub(super) struct Button {
     state: Mutex<(u32, Option<Switch>)>,
     /// A program of the host refuses a shutdown, unless that is forced.
     is_inhibited: AtomicBool,
+    /// How often its daemon has looked at the upgrade, which ends at the third look, and brings a kernel.
+    upgrade_looks: AtomicU32,
+    has_broken_package: AtomicBool,
 }
 
 impl Button {
@@ -59,7 +63,20 @@ impl HostSwitch for Button {
     }
 
     async fn needs_reboot(&self) -> Option<String> {
-        None
+        (self.upgrade_looks.load(Relaxed) > 0).then(|| "it has a new kernel".to_owned())
+    }
+
+    fn can_update(&self) -> bool {
+        true
+    }
+
+    async fn update(&self, _: TaskId) -> Result<bool, String> {
+        let has_ended = self.upgrade_looks.fetch_add(1, Relaxed) >= 2;
+        if has_ended && self.has_broken_package.load(Relaxed) {
+            Err("apt has failed".to_owned())
+        } else {
+            Ok(has_ended)
+        }
     }
 
     async fn switch(&self, switch: Switch) -> Result<(), String> {
@@ -123,7 +140,10 @@ fn boot(user: &mut User, at: usize) -> Result<()> {
 
 fn reboot(user: &mut User) -> Result<()> {
     user.cluster.tally.steps += 1;
-    user.insist("POST cluster/reboot", &Null)?;
+    let updates = user.rng.permille(500);
+    let broken = Some(user.rng.within(0..9) as usize).filter(|at| updates && *at < 3);
+    broken.inspect(|at| user.cluster.hosts[*at].button.has_broken_package.store(true, Relaxed));
+    user.insist(if updates { "POST cluster/update?reboot_if_needed=true" } else { "POST cluster/reboot" }, &Null)?;
     let (has_faults, stays_away) = (user.rng.permille(500), user.rng.within(0..60) as usize);
     let mut rebooted = Vec::new();
     for _ in 0..2000 {
@@ -136,6 +156,9 @@ fn reboot(user: &mut User) -> Result<()> {
         if user.is_broken {
             user.end_faults()?;
         }
+        let upgraded = user.cluster.hosts.iter().rposition(|host| host.button.upgrade_looks.load(Relaxed) > 0);
+        ensure!(upgraded <= broken.or(Some(2)).filter(|_| updates), "the host {upgraded:?} is updated");
+        ensure!(has_faults || upgraded <= Some(rebooted.len()), "the host {upgraded:?} is updated too early");
         if let Some(at) = user.cluster.hosts.iter().position(|host| host.button.asked() == Some(Switch::Reboot)) {
             ensure!(rebooted.iter().all(|earlier| *earlier < at), "n{} reboots after the hosts {rebooted:?}", at + 1);
             ensure!(user.cluster.hosts[at].hypervisor.active().is_empty(), "n{} reboots with a guest", at + 1);
@@ -150,7 +173,9 @@ fn reboot(user: &mut User) -> Result<()> {
         if stopped.is_some() || hosts.last().is_some_and(|host| host.phase == "done") {
             let is_lost = rebooted.contains(&stays_away);
             ensure!(
-                has_faults || is_lost || (stopped.is_none() && rebooted == [0, 1, 2]),
+                has_faults
+                    || is_lost
+                    || (stopped.is_some() == broken.is_some() && rebooted.iter().copied().eq(0..broken.unwrap_or(3))),
                 "it has ended early: {stopped:?}"
             );
             ensure!(

@@ -112,7 +112,7 @@ impl User {
     /// Gives a command. Returns the answer if it was carried out; otherwise it must have changed nothing.
     pub(super) fn command(&mut self, line: &str, body: &Value, in_doubt: InDoubt) -> Result<Option<Value>> {
         let key = self.rng.number();
-        self.cluster.trace.line(format_args!("{line} {body}"));
+        self.cluster.trace.line(format_args!("{line} {}", body.to_string().replace(&self.files(), "")));
         for attempt in 0..4 {
             let (status, answer) = self.call(line, body, key)?;
             let said = answer.get("detail").or(answer.pointer("/vm/id")).or(answer.get("id")).or(answer.get("name"));

@@ -77,7 +77,7 @@ fn ready(vm: &Vm, lost_ms: u64, is_seized: bool) -> Probed {
 
 fn decision(vm: &Vm, silences: &Silences, probed: &Probed) -> Result<Action, ControlError> {
     let name: NodeName = "n1".parse().unwrap();
-    let situation = Situation { silences, name: &name, now: silences.now, is_on_ceph: vm.moves.replica.is_none() };
+    let situation = Situation { silences, name: &name, now: silences.now, is_all_shared: vm.moves.replica.is_none() };
     decide(vm, &situation, probed)
 }
 
@@ -94,15 +94,15 @@ fn assert_refused(vm: &Vm, probed: &Probed, expected: &str) {
 #[test]
 fn vm_fails_over_only_if_ceph_agrees() {
     let vm = vm_on_ceph();
-    let idle = || CephStatus { epoch: 0, watchers: Vec::new(), is_whole: true };
-    let with = |ceph| Probed { chosen: Some(Chosen { node: Ok(me()), is_leader: false }), ceph, ..Probed::default() };
+    let idle = || FenceStatus { epoch: 0, watchers: Vec::new(), is_locked: false, is_whole: true };
+    let with = |pools| Probed { chosen: Some(Chosen { node: Ok(me()), is_leader: false }), pools, ..Probed::default() };
     assert!(matches!(decision(&vm, &watched_for(CUT_OFF_AFTER), &with(Some(idle()))), Ok(Action::Nothing)));
-    assert!(matches!(when_lost(&vm, &with(None)), Ok(Action::AskCeph)));
-    assert!(matches!(when_lost(&vm, &with(Some(idle()))), Ok(Action::FailOverOnCeph(_))));
+    assert!(matches!(when_lost(&vm, &with(None)), Ok(Action::AskPools)));
+    assert!(matches!(when_lost(&vm, &with(Some(idle()))), Ok(Action::FailOverShared(_))));
     for (ceph, expected) in [
-        (CephStatus { is_whole: false, ..idle() }, "the node of db has not created all its disks"),
-        (CephStatus { watchers: vec!["192.0.2.2:0/1".to_owned()], ..idle() }, "the guest of db still reaches"),
-        (CephStatus { epoch: 1, ..idle() }, "Ceph knows of a failover"),
+        (FenceStatus { is_whole: false, ..idle() }, "the node of db has not created all its disks"),
+        (FenceStatus { watchers: vec!["192.0.2.2:0/1".to_owned()], ..idle() }, "the guest of db still reaches"),
+        (FenceStatus { epoch: 1, ..idle() }, "its pool knows of a failover"),
     ] {
         assert_refused(&vm, &with(Some(ceph)), expected);
     }

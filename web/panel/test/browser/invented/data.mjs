@@ -86,6 +86,7 @@ function inventNode(name, index, vms) {
     pools: name === SILENT ? [] : [pool("default", 1400, 900 - index * 150), pool("fast", 440, 120)],
     labels: { rack: "a" },
     version: "0.1.0",
+    updates: index ? {} : { pending: 2, security: 1, packages: ["openssl", "base-files"] },
     joined_at: ago(200 * DAY),
   };
 }
@@ -313,6 +314,40 @@ export function inventCluster(count = NAMES.length) {
     ],
     "/vms/*/disks": { disks: [] },
     "POST /vms/*/migrate": { to: "ume", mode: "live", bytes: 42e9, seconds: 380, left_behind: [], obstacles: [] },
+    "GET /drives": [
+      {
+        node: "yuzu",
+        name: "nvme0n1",
+        model: "Example NVMe 1TB",
+        serial: "EX01",
+        size: 2 ** 40,
+        health: "ok",
+        wear: 4,
+        temperature: 38,
+        pools: ["default"],
+      },
+      {
+        node: "yuzu",
+        name: "sda",
+        model: "Example HDD 8TB",
+        serial: "EX02",
+        size: 2 ** 43,
+        health: "failing",
+        why: "2040 sectors were replaced",
+        asleep: true,
+      },
+      {
+        node: "yuzu",
+        name: "zfs:tank",
+        model: "zpool",
+        health: "degraded",
+        why: "it is degraded; see zpool status tank",
+      },
+    ],
+    "POST /cluster/update": {
+      hosts: [{ node: "yuzu", phase: "waiting", reason: "updates: 3 pending" }],
+      update: { reboot_if_needed: false },
+    },
     "POST /cluster/reboot": { hosts: [{ node: "yuzu", phase: "waiting" }], notes: ["momo needs no reboot"] },
     "POST /cluster/shutdown": { nodes: ["momo", "yuzu"], left_out: [{ node: "ume", reason: "it does not answer" }] },
     "/vms/*/snapshots": [snapshot("auto-1", 2 * DAY, "scheduled"), snapshot("before-upgrade", 130, "manual")],

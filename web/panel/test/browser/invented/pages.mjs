@@ -84,6 +84,8 @@ export const DIALOGS = [
   ["cluster-settings", "/nodes", "Cluster settings…"],
   ["node-settings", "/nodes/yuzu", "Settings…"],
   ["vm-resize", VM, "Resize…"],
+  ["update-form", "/nodes", "Update hosts…"],
+  ["update-plan", "/nodes", "Update hosts…", "Show the plan"],
   ["reboot-form", "/nodes", "Reboot hosts…"],
   ["reboot-plan", "/nodes", "Reboot hosts…", "Show the plan"],
   ["shutdown", "/nodes", "Shut down…"],

@@ -124,7 +124,7 @@ export const replicaSteps = {
     for (const name of ["git", "shop-web-1", "wiki"]) await field(page, `Select ${name}`).check();
     await choose(page, "Replicas…", "Fail over…");
     await sees(dialog(page), "Moves to momo with a restart. Nothing is lost");
-    await sees(dialog(page), "Neither replicated nor on Ceph: wiki.");
+    await sees(dialog(page), "Neither replicated nor in a shared pool: wiki.");
     await sees(dialog(page).getByRole("listitem").filter({ hasText: "git" }), "cannot do that");
     assert.doesNotMatch(await dialog(page).innerText(), /may still run|To confirm/);
     await submit(page, "Fail over shop-web-1");
@@ -190,10 +190,10 @@ export const replicaSteps = {
     });
     for (const isConfirmed of [false, true]) {
       await choose(page, "Fail over…");
-      await sees(dialog(page), "Its guest still reaches Ceph");
+      await sees(dialog(page), "Its guest still reaches its pool");
       await inspect(page);
       await answerWith(page, "failover", { json: { to: "momo" } }, refusal(409, "in_use"));
-      await submit(page, "Fail over 2 VMs", { "Cut off guests that still reach Ceph": isConfirmed });
+      await submit(page, "Fail over 2 VMs", { "Cut off guests that still reach their pool": isConfirmed });
       await closed(page);
     }
     await sees(row(page, "Fail over build-x86-2"), "It is on momo.");
