@@ -170,6 +170,11 @@ report() {
 	awk '{ print; cpu += $3 } END { printf "%-16s %7d %7s\n", "all", '$SECONDS', cpu ? cpu : "-" }' "$work/table"
 	[ ${#left_out[@]} = 0 ] || printf '\nLeft out; tests/lab/test.sh NAME runs one, and --all runs all:\n'
 	for name in "${names[@]}"; do [ -z "${left_out[$name]:-}" ] || printf '  %-16s %s\n' "$name" "${left_out[$name]}"; done
+	# The reasons for failures are far above, and some CI systems keep only the end of the output.
+	for name in $(awk '/FAILED/ { print $1 }' "$work/table"); do
+		printf '\n=== why %s failed\n' "$name"
+		grep --no-group-separator -A5 -E "^(---- .* ----$|Error: |thread '.* panicked at |lint: failed)" "$work/$name.log" | tail -n 40 | cut -c -600 || true
+	done
 	echo
 	awk '/^test result:/ { passed += $4; failed += $6 } END { printf "%d passed, %d failed\n", passed, failed }' "$work"/*.log
 	! grep ' flake: ' "$work/table" || echo 'A flake failed once, and passed when it ran alone.'

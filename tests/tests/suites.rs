@@ -116,7 +116,10 @@ fn one_failure_is_a_flake_and_two_fail_the_run() -> Result<()> {
     let copy = Checkout::with_small_suites()?;
     copy.prints("echo 1 > failures; tests/lab/test.sh --due", &["ok; flake: fails_as_often_as_a_file_says"])?;
     assert_eq!(copy.run("tests/lab/test.sh --owed")?, "");
-    copy.prints("echo 2 > failures; ! tests/lab/test.sh short", &["the next step", "FAILED twice"])?;
+    copy.prints(
+        "echo 2 > failures; ! tests/lab/test.sh short",
+        &["the next step", "why short failed ---- fails_as", "FAILED twice"],
+    )?;
     copy.prints("touch broken; ! tests/lab/test.sh script", &["FAILED twice"])?;
     assert_eq!(copy.run("tests/lab/test.sh --owed")?, "short up to 1 min script up to 1 min");
     Ok(())

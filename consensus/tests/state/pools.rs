@@ -75,8 +75,8 @@ fn pool_stays_where_it_is_and_while_a_vm_uses_it() {
     ];
     expect![[r#"
         pool: node1 has no pool big, only default
-        pool: vm0 or its replica has a disk in big; delete it, or move each disk: waifuctl disk move vm0 [DISK] --pool default
-        pool: vm0 or its replica has a disk in big; delete it, or move each disk: waifuctl disk move vm0 [DISK] --pool default
+        pool: vm0 has a disk in big; delete it, or move each disk: waifuctl disk move vm0 [DISK] --pool default
+        pool: vm0 has a disk in big; delete it, or move each disk: waifuctl disk move vm0 [DISK] --pool default
         zfs: big is on dir /srv/vms, and a pool cannot move. Add another pool, and move the disks
         dir: the pool big is there already
         name: default has a meaning of its own; choose another name

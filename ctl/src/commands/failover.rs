@@ -95,9 +95,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     }
     if dry_run {
         for FailoverPlan { vm, .. } in lossy.iter().filter(|plan| plan.still_runs && !force) {
-            context.hint(&format!(
-                "{vm} would be refused while its guest reaches Ceph; wait half a minute, or add --force"
-            ));
+            let wait = "wait half a minute on Ceph, or for the lease of an NFS server";
+            context.hint(&format!("{vm} would be refused while its guest reaches its pool; {wait}, or add --force"));
         }
         return wait::ended(&ends);
     }

@@ -16,7 +16,7 @@ impl Row for FailoverPlan {
         let until_silent = self.at.zip(self.silent_since).map(|(at, silent)| short_span(at.age(silent)));
         let lost = match until_silent {
             _ if self.owner_answers => "nothing: its node answers, and stops the guest first".to_owned(),
-            _ if self.still_runs => "what is in its guest's memory: that still reaches Ceph".to_owned(),
+            _ if self.still_runs => "what is in its guest's memory: that still reaches its pool".to_owned(),
             _ if self.on_ceph => "nothing: its disks are in a shared pool".to_owned(),
             Some(span) => format!("the writes of the {span} until {} fell silent, and any since", self.from),
             None => "the writes since then".to_owned(),

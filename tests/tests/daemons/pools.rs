@@ -69,7 +69,7 @@ async fn pool_reaches_all_hosts_and_goes_only_when_it_is_empty() -> Result<()> {
     fs::write(&file, export)?;
     ctl(&cluster, &format!("apply -f {} --exact --check", text(&file)))?;
 
-    refused(&cluster, "pool delete big", "db or its replica has a disk")?;
+    refused(&cluster, "pool delete big", "db has a disk")?;
     assert_eq!(cluster.waifuctl(1, &["pool", "delete", "big"])?.status.code(), Some(7));
     ctl(&cluster, "snapshot create db one")?;
     ctl(&cluster, "delete db --yes")?;

@@ -52,9 +52,10 @@ fn may_take(view: View<'_>, name: &PoolName, loses: impl Fn(NodeId) -> bool) -> 
         arrives || (vm.spec.disks().any(|(pool, _)| pool == name) && vm.holders().any(&loses))
     };
     if let Some(vm) = view.vms_brief()?.into_iter().map(|brief| brief.vm).find(needs) {
+        let whose = if loses(vm.node) || vm.moves.replica.is_none() { "" } else { "the replica of " };
         let vm = vm.name;
         let remedy = format!("delete it, or move each disk: waifuctl disk move {vm} [DISK] --pool default");
-        bad("pool", format!("{vm} or its replica has a disk in {name}; {remedy}"))?;
+        bad("pool", format!("{whose}{vm} has a disk in {name}; {remedy}"))?;
     }
     Ok(view.hosts()?.into_iter().map(|node| node.id).filter(|id| loses(*id)).collect())
 }
