@@ -71,7 +71,7 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     ctl(&cluster, "backup create db --target lossy")?;
     let unchecked = newest(&cluster).await?;
     fs::remove_file(largest_pack(&cluster, &lossy)?)?;
-    refused(&cluster, "backup target prune lossy", "lack data")?;
+    prune_fails(&cluster, "lossy", "lack data").await?;
     wait("the mark", async || {
         listed(&cluster, 1).await.ok()?.into_iter().find(|backup| backup.id == unchecked.id)?.damage
     })
@@ -88,7 +88,7 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     )?;
     ctl(&cluster, "backup create db --target vault")?;
     assert!(ctl(&cluster, "backup delete db@latest --yes")?.contains("vault still has the backup"));
-    refused(&cluster, "backup target prune vault", "append-only")?;
+    prune_fails(&cluster, "vault", "append-only").await?;
     shows(&cluster, "doctor", "vault could not be pruned, and has 1 deleted backups").await?;
 
     // The mark of a kept backup needs no deletion.
@@ -186,6 +186,12 @@ async fn interrupted_backups_and_restores_leave_nothing_behind() -> Result<()> {
     assert_eq!(ctl(&cluster, "list -l env=prod -o name")?, "db\ndb-old\n");
     cluster.boot(2)?;
     shows(&cluster, "snapshot list db-old -o name", "meanwhile").await
+}
+
+/// A new target gets its first daily prune at once, and a new backup its check. Until those have ended, a prune is told to wait.
+async fn prune_fails(cluster: &Cluster, target: &str, words: &str) -> Result<()> {
+    let attempt = || refused(cluster, &format!("backup target prune {target}"), words);
+    wait(words, async || attempt().ok()).await.with_context(|| format!("{:?}", attempt()))
 }
 
 async fn task(cluster: &Cluster, kind: &str, test: impl Fn(&Task) -> bool) -> Result<Task> {
