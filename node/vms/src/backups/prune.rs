@@ -164,6 +164,10 @@ impl Backups {
     async fn claim_and_prune(&self, task: &Task, target: &Target, patience: Duration) -> Result<Pruned> {
         // A node that cannot reach the target leaves it to the others.
         task.cancellable(self.repository(target)).await??;
+        // Opening it takes seconds, in which another node may have done the daily prune.
+        if !patience.is_zero() && self.target(&target.name).await?.pruning.ended_at != target.pruning.ended_at {
+            return Err(Error::Claimed);
+        }
         match self.propose(BackupCommand::Claim { target: target.name.clone(), replaces: target.pruning.claim }).await {
             Err(Error::Propose(ProposeFailure::Refused(_))) => return Err(Error::Claimed),
             claimed => claimed?,

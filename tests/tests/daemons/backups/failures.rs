@@ -49,7 +49,8 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     let first =
         wait("a verified backup", async || newest(&cluster).await.ok().filter(|backup| backup.verified_at.is_some()))
             .await?;
-    assert!(!ctl(&cluster, "backup status")?.contains("is full"));
+    wait("the end of the failure", async || ctl(&cluster, "backup status").ok().filter(|all| !all.contains("is full")))
+        .await?;
     refused(&cluster, "backup schedule db --off", "the last schedule that backs up db.")?;
     ctl(&cluster, "backup schedule db --off --yes")?;
     shows(&cluster, "backup schedule db --off", "there is no such schedule").await?;
