@@ -63,8 +63,7 @@ struct Export {
     /// Held while the homes are listed, so that an older list never replaces a newer one. It comes before `memory`.
     listing: Mutex<()>,
     memory: Mutex<Memory>,
-    /// The file with this host's lock for the [`proof`].
-    proof: Mutex<Option<File>>,
+    proof: Mutex<proof::Part>,
 }
 
 impl Export {
@@ -164,6 +163,14 @@ impl NfsPool {
 impl Pool for NfsPool {
     fn shared(&self) -> Option<&dyn Fence> {
         Some(self)
+    }
+
+    async fn close(&self) -> Result<()> {
+        self.in_time(|export| {
+            *export.proof.lock() = proof::Part::Ended;
+            Ok(())
+        })
+        .await
     }
 
     async fn examine(&self) -> Result<Option<Examined>> {

@@ -135,6 +135,11 @@ pub(super) trait Pool: Send + Sync + Debug {
         String::new()
     }
 
+    /// Closes what it keeps open, because the node no longer has the pool. It is never dropped.
+    async fn close(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Called when the pool has become available.
     async fn open(&self) -> Result<()> {
         Ok(())

@@ -21,6 +21,18 @@ const LOCK: &str = "lock-";
 const WHOLE_FILE: libc::flock =
     libc::flock { l_type: libc::F_WRLCK as libc::c_short, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
 
+/// How far this host is with its part.
+#[derive(Debug, Default)]
+pub(super) enum Part {
+    #[default]
+    Idle,
+    Holding {
+        _lock: File,
+    },
+    /// The pool is closed. An open file would keep the share mounted, and its lock would stop a later pool there.
+    Ended,
+}
+
 fn is_locked(path: &Path) -> io::Result<bool> {
     let mut found = WHOLE_FILE;
     fcntl(File::options().write(true).open(path)?, FcntlArg::F_OFD_GETLK(&mut found))?;
@@ -35,16 +47,19 @@ impl Export {
 
     /// Does this host's part. Returns whether the proof is there.
     pub(super) fn prove(&self) -> Result<bool> {
-        let mut held = self.proof.lock();
+        let mut part = self.proof.lock();
+        if matches!(*part, Part::Ended) {
+            return Ok(false);
+        }
         if self.is_proven()? {
-            *held = None;
+            *part = Part::Idle;
             return Ok(true);
         }
         let own = self.dir.join(format!("{LOCK}{}", self.node));
-        if held.is_none() {
+        if matches!(*part, Part::Idle) {
             let file = File::create(&own).map_err(at("create", &own))?;
             fcntl(&file, FcntlArg::F_OFD_SETLK(&WHOLE_FILE)).map_err(|error| at("lock", &own)(error.into()))?;
-            *held = Some(file);
+            *part = Part::Holding { _lock: file };
         }
         for other in names_in(&self.dir)?.iter().filter(|name| name.starts_with(LOCK)).map(|name| self.dir.join(name)) {
             if other != own && is_locked(&other).map_err(at("test the lock of", &other))? {

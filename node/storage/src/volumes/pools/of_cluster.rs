@@ -167,8 +167,10 @@ impl Pools {
     }
 
     async fn close(&self, name: &PoolName) -> Result<()> {
+        let watched = self.watched(name)?;
         self.change(|all| drop(all.remove(name)));
-        self.forget_pool(name).await
+        self.forget_pool(name).await?;
+        watched.pool.close().await
     }
 
     /// Lets the name stand for another place.

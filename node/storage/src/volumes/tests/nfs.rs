@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use waifud_model::{
     ids::{NodeId, TaskId},
     size::ByteSize,
-    storage::PoolKind,
+    storage::{NodePools, PoolKind, PoolSource, SourceKind},
     vm::Vm,
 };
 
@@ -86,6 +86,19 @@ async fn failover_waits_for_the_locks_and_shuts_the_old_node_out() {
     old.pools.remove(vm.id).await.unwrap();
     assert!(old.ensure(&vm).await.is_err());
     check_whole(&new, next).await;
+}
+
+#[tokio::test]
+async fn closed_pool_holds_no_lock() {
+    FAKE.set(Some(FakeFiles::default()));
+    let share = tempfile::tempdir().unwrap();
+    let other = node(2, share.path());
+    // With a share as its source, it would mount that.
+    let source = PoolSource::new(SourceKind::Dir, &other.settings.place).ok();
+    let first = Node::with(1, tempfile::tempdir().unwrap(), PoolSettings { source, ..other.settings.clone() });
+    assert!(first.pools.status(&tested()).await.unwrap().is_unproven);
+    assert_eq!(first.pools.follow(&[], &NodePools::default(), false).await.unwrap(), []);
+    assert!(other.pools.status(&tested()).await.unwrap().is_unproven);
 }
 
 #[tokio::test]
