@@ -90,7 +90,7 @@ async fn address_stays_while_its_host_can_serve() -> Result<()> {
     eventually("n2 to renew it", SOON, || {
         (lifetime(&cluster, 2, SHARED).ok()? < Duration::from_mins(1)).then_some(())
     })?;
-    // News of n2 that came after the takeover would make n1 give the address back, and nobody would announce it.
+    // News of n2 that came after the takeover would make n1 give the address back, and no host would announce it.
     eventually("n1 to hear n2", SOON, || says(&cluster, "node list").matches("alive").nth(2).map(drop))?;
     eventually("n2 to delete its first table", SOON, || heard(&cluster).is_none().then_some(()))?;
     ensure!(holders(&cluster, SHARED) == [2], "it has left the host that has returned");

@@ -189,7 +189,7 @@ async fn interrupted_backups_and_restores_leave_nothing_behind() -> Result<()> {
     shows(&cluster, "snapshot list db-old -o name", "meanwhile").await
 }
 
-/// A new target gets its first daily prune at once, and a new backup its check. Until those have ended, a prune is told to wait.
+/// A new target gets its first daily prune at once, and a new backup its check. Until those have ended, a prune is refused.
 async fn prune_fails(cluster: &Cluster, target: &str, words: &str) -> Result<()> {
     let attempt = || refused(cluster, &format!("backup target prune {target}"), words);
     wait(words, async || attempt().ok()).await.with_context(|| format!("{:?}", attempt()))

@@ -3,7 +3,7 @@
 //! ```text
 //!   <shelf>_<vm>_<epoch>_<turn>_<node>_<mark>/
 //!       the files of the VM, as in a directory pool
-//!       template.<image>   a hard link to the pool's copy, so nobody has to ask which copies are needed
+//!       template.<image>   a hard link to the pool's copy, so its count of links shows whether it is needed
 //!       note.<name>
 //!
 //!   shelf   vm, deleted or moved-<move>; new while it is being filled, and trash while it is being emptied
