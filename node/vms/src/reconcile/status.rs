@@ -140,8 +140,10 @@ impl Statuses {
     }
 
     /// The state and its cause are published together, so that no node takes a VM that waits for memory for a lost one.
-    pub(super) fn record_failed(&self, vm: VmId, generation: Option<Generation>, lacks_memory: bool) {
-        self.record_guest(vm, VmState::Failed, generation, Guest { lacks_memory, ..self.last_guest(vm) });
+    pub(super) fn record_failed_unless_on(&self, vm: VmId, generation: Option<Generation>, lacks_memory: bool) {
+        if !matches!(self.get(vm).map(|status| status.observation.state), Some(VmState::Running | VmState::Paused)) {
+            self.record_guest(vm, VmState::Failed, generation, Guest { lacks_memory, ..self.last_guest(vm) });
+        }
     }
 
     fn last_guest(&self, vm: VmId) -> Guest {
@@ -367,7 +369,7 @@ mod tests {
         let sent = Arc::new(Published::default());
         let statuses = Statuses::new(Arc::clone(&sent) as Arc<dyn Observations>, Arc::new(At(5)));
         let vm = VmId::from_random([1; 16]);
-        statuses.record_failed(vm, Some(Generation(1)), true);
+        statuses.record_failed_unless_on(vm, Some(Generation(1)), true);
         statuses.record_state(vm, VmState::Failed, None);
         assert_eq!(*sent.0.lock(), ["failed 1 5 -w -", "failed 1 5 - -"]);
     }

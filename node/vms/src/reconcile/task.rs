@@ -412,12 +412,8 @@ impl Task {
         } else if error.is_unresponsive() {
             statuses.record_state(self.id, VmState::Unknown, None);
         } else {
-            // A failed step does not change the state of a guest that keeps running.
-            let shown = statuses.get(self.id).map(|status| status.observation.state);
-            if !matches!(shown, Some(VmState::Running | VmState::Paused)) {
-                let lacks_memory = matches!(error, StepError::NoMemory { .. });
-                statuses.record_failed(self.id, desired.map(|desired| desired.vm.generation), lacks_memory);
-            }
+            let lacks_memory = matches!(error, StepError::NoMemory { .. });
+            statuses.record_failed_unless_on(self.id, desired.map(|desired| desired.vm.generation), lacks_memory);
             // Reported once per problem. A silent hypervisor is a problem of the node, not of each VM.
             if self.failures == 1 {
                 self.report(desired, EventKind::Failed, Some(causes.clone()), false);

@@ -16,7 +16,9 @@ use waifud_model::{
     command::Command,
     ids::{NodeId, TaskId},
     migration::MigrationCommand,
+    name::VmName,
     node::Node,
+    observed::VmState,
     reboot::{PATIENCE, Reboot, RebootCommand, Turn, TurnPhase},
     time::Timestamp,
     vm::{Desired, Phase, Vm},
@@ -45,7 +47,7 @@ struct Situation {
     weakness: Option<String>,
     /// Once its packages are upgraded, whether it needs and allows a reboot; or why they are not.
     updated: Option<Result<bool, String>>,
-    /// The VMs that have to leave or to return, each with the reason if it does not.
+    /// The VMs that have to leave, to return or to run after that, each with the reason if it does not.
     vms: Vec<Option<String>>,
     /// How long it has been unable to go on.
     blocked_for: Duration,
@@ -117,18 +119,26 @@ fn abandoned(reboot: &Reboot, turn: &Turn, nodes: &[Node], observed: &Observed, 
     is_lost.then(|| format!("{name} has not returned within {} min", PATIENCE.as_secs() / 60))
 }
 
-/// The VMs that the present phase waits for.
-fn awaited(view: &View<'_>, me: NodeId, phase: TurnPhase) -> Result<Vec<Vm>, ReadError> {
-    let mut vms = match phase {
-        TurnPhase::Emptying => view.vms_on(me)?,
-        TurnPhase::Refilling => view.vms_brief()?.into_iter().map(|brief| brief.vm).collect(),
-        _ => Vec::new(),
-    };
-    let runs_here = |vm: &Vm| vm.desired != Desired::Stopped || vm.moves.current.is_some();
-    vms.retain(|vm| {
-        vm.phase == Phase::Live && if phase == TurnPhase::Emptying { runs_here(vm) } else { vm.has_home(me) }
+/// The VMs that still have to move in the present phase, and those that should run where it has brought them.
+fn awaited(view: &View<'_>, me: NodeId, phase: TurnPhase) -> Result<(Vec<Vm>, Vec<Vm>), ReadError> {
+    if !matches!(phase, TurnPhase::Emptying | TurnPhase::Refilling) {
+        return Ok(Default::default());
+    }
+    let vms = view.vms_brief()?.into_iter().map(|brief| brief.vm);
+    let vms = vms.filter(|vm| vm.phase == Phase::Live && (vm.node == me || vm.has_home(me)));
+    let (moving, mut moved): (_, Vec<_>) = vms.partition(|vm| match phase {
+        TurnPhase::Emptying => vm.node == me && (vm.desired != Desired::Stopped || vm.moves.current.is_some()),
+        _ => vm.has_home(me),
     });
-    Ok(vms)
+    moved.retain(|vm| vm.desired == Desired::Running);
+    Ok((moving, moved))
+}
+
+/// What a VM that has moved adds to [`Situation::vms`]: nothing once its node has started or resumed the guest.
+fn unstarted(vm: &VmName, state: Option<VmState>, is_late: bool) -> Option<Option<String>> {
+    let has_failed = state == Some(VmState::Failed);
+    (has_failed || matches!(state, None | Some(VmState::Pending)))
+        .then(|| (has_failed || is_late).then(|| format!("{vm} does not run; for the reason: waifuctl show {vm}")))
 }
 
 #[derive(Debug, Default)]
@@ -229,6 +239,11 @@ async fn situation(control: &Control, reboot: &Reboot, turn: &Turn, nodes: &[Nod
         let verb = if phase == TurnPhase::Emptying { "leave" } else { "return to" };
         Some(format!("{} does not {verb} {name}: {why}", vm.name))
     };
+    let (moving, moved) = control.consensus.read(move |view| awaited(view, me, phase)).await?;
+    let is_late = control.clock.now().since(reboot.since) >= PATIENCE;
+    let not_running = moved
+        .iter()
+        .filter_map(|vm| unstarted(&vm.name, observed.alive(vm.node)?.vms.get(&vm.id).map(|seen| seen.state), is_late));
     let host = &control.power.host;
     Ok(Situation {
         has_rebooted: host.boot() != turn.boot,
@@ -242,7 +257,7 @@ async fn situation(control: &Control, reboot: &Reboot, turn: &Turn, nodes: &[Nod
         },
         is_evacuated,
         missing_voter: nodes.iter().filter(|_| voters.contains(&me)).find(is_missing).map(|node| node.name.to_string()),
-        vms: control.consensus.read(move |view| awaited(view, me, phase)).await?.iter().map(stays).collect(),
+        vms: moving.iter().map(stays).chain(not_running).collect(),
         ..Situation::default()
     })
 }

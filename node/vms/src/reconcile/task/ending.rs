@@ -71,6 +71,9 @@ impl Task {
                 if self.failures.is_power_of_two() {
                     tracing::warn!(vm = %self.id, error, "could not complete a move or a failover; trying again");
                 }
+                if let Some(vm) = vm {
+                    self.shared.statuses.record_failed_unless_on(self.id, Some(vm.generation), false);
+                }
                 self.shared.statuses.record_failure(self.id, None, error, self.failures, AGAIN);
                 Some(Wait::Retry(AGAIN))
             }

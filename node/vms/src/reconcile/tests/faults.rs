@@ -368,6 +368,20 @@ async fn strike(scenario: &Scenario, at: Place, fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn guest_that_cannot_be_resumed_after_its_move_has_failed() {
+    let scenario = Scenario { ends: Some((VmState::Running, 1)), ..MADE };
+    let mut run = Run::start(&scenario).await;
+    run.world.stop().await;
+    end_move(&run.world, run.vm, true, MoveOutcome::Switched);
+    run.interceptor.arm(Some(((Boundary { call: "take a step of an ending", done: false }, 0), Fault::Error)));
+    run.world.begin();
+    run.world.seen(run.vm, VmState::Failed, 1).await;
+    assert!(run.shows_the_error());
+    run.interceptor.heal();
+    assert!(run.done_within(HEALED_WITHIN).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_fault_at_every_step_of_every_operation() {
     let mut struck = BTreeSet::new();
     for scenario in scenarios() {

@@ -52,6 +52,18 @@ fn vm_that_stays_stops_it_unless_that_may_shut_down() {
 }
 
 #[test]
+fn guest_that_does_not_run_after_its_move_stops_it() {
+    let after_move = |state, is_late| {
+        let vms = Vec::from_iter(unstarted(&"web".parse().unwrap(), state, is_late));
+        action(Emptying, false, 1, |here| here.vms = vms)
+    };
+    let stop = || Stop("web does not run; for the reason: waifuctl show web".to_owned());
+    assert_eq!(after_move(Some(VmState::Running), true), Enter(Rebooting));
+    assert_eq!(after_move(Some(VmState::Failed), false), stop());
+    assert_eq!([false, true].map(|is_late| after_move(None, is_late)), [Wait, stop()]);
+}
+
+#[test]
 fn request_holds_for_one_boot_and_twenty_minutes() {
     let rebooted = |here: &mut Situation| here.has_rebooted = true;
     let after = [Waiting, Emptying, Rebooting].map(|phase| action(phase, false, 1, rebooted));
