@@ -123,7 +123,7 @@ suite stock_12 slow 25 'node/package/*.service' node/hypervisor/templates $libvi
 stock_12() { tests/lab/stock.sh bookworm short access forwards check; }
 
 suite nfs slow 30 consensus/common/src/nfs.rs node/src/host/shares.rs 'node/package/waifud-mount*' $volumes/pools/{mounting,prerequisites}.rs
-nfs() { tests/lab/stock.sh bookworm install nfs check; }
+nfs() { tests/lab/stock.sh bookworm install nfs check restore_from_nfs; }
 
 suite drives slow 15 'node/src/host/drives*' 'node/package/waifud-drives*' tests/lab/stock/drives
 drives() { tests/lab/stock.sh bookworm drives; }
@@ -211,7 +211,7 @@ suite stock_13 release 20
 stock_13() { tests/lab/stock.sh trixie short failing_merge forwards check; }
 
 suite nfs_13 release 30
-nfs_13() { tests/lab/stock.sh trixie install nfs check; }
+nfs_13() { tests/lab/stock.sh trixie install nfs check restore_from_nfs; }
 
 suite stock_files release 60
 stock_files() { tests/lab/stock.sh trixie-guestfs install files_in_backups check; }

@@ -7,6 +7,7 @@ use super::{
 use crate::{
     config::Config,
     daemon::{self, Restore},
+    host::shares,
 };
 use clap::ArgMatches;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
@@ -18,7 +19,11 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::{backup::RecoverySheet, cluster::ClusterBackup, time::Time};
-use waifud_common::{causes::chain, text::decode};
+use waifud_common::{
+    causes::chain,
+    nfs::{self, Share},
+    text::decode,
+};
 use waifud_consensus::recover::StateCopy;
 use waifud_model::token::ApiToken;
 use waifud_vms::backups::fetch_state;
@@ -32,7 +37,10 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     let password = target.as_ref().map_or_else(|| password(matches), |target| Ok(target.password.clone()))?;
     let id = matches.get_one::<String>("backup").cloned();
     let fetched = match target {
-        Some(target) => Some(tokio::task::spawn_blocking(move || fetch_state(target.into(), id.as_deref())).await??),
+        Some(target) => {
+            mount_share(&target.location)?;
+            Some(tokio::task::spawn_blocking(move || fetch_state(target.into(), id.as_deref())).await??)
+        }
         None if id.is_some() => return Err("--backup needs a recovery sheet or the location of a target".into()),
         None => None,
     };
@@ -198,7 +206,7 @@ fn warn_if_working(restore: &Restore) {
 /// The backup target that the argument of `restore` names; none for a file of `waifuctl cluster backup`.
 fn target(given: &Path, matches: &ArgMatches) -> Result<Option<RecoverySheet>, Box<dyn Error>> {
     let text = given.to_string_lossy();
-    let is_server = ["s3:", "rest:", waifud_common::nfs::LOCATION].iter().any(|kind| text.starts_with(kind));
+    let is_server = ["s3:", "rest:", nfs::LOCATION].iter().any(|kind| text.starts_with(kind));
     if is_server || given.is_dir() {
         let location = if is_server { text.into_owned() } else { given.canonicalize()?.display().to_string() };
         return Ok(Some(RecoverySheet { location, password: password(matches)?, ..RecoverySheet::default() }));
@@ -214,6 +222,13 @@ fn target(given: &Path, matches: &ArgMatches) -> Result<Option<RecoverySheet>, B
     };
     let sheet = decode(&head).map_err(|why| neither(&why))?;
     Ok(Some(sheet.parse::<RecoverySheet>().map_err(|why| neither(&why))?))
+}
+
+/// The unit that mounts for the daemon is stopped with it, and this command has the rights itself.
+fn mount_share(location: &str) -> Result<(), Box<dyn Error>> {
+    let share = location.strip_prefix(nfs::LOCATION).map(str::parse::<Share>).transpose()?;
+    let Some(share) = share.filter(|share| !share.is_mounted()) else { return Ok(()) };
+    Ok(shares::attach(&share).map_err(|why| format!("could not mount {share}: {why}"))?)
 }
 
 fn password(matches: &ArgMatches) -> Result<String, Box<dyn Error>> {

@@ -31,7 +31,7 @@ pub(crate) fn serve() -> Result<(), NfsError> {
 }
 
 /// It calls the kernel itself: `mount.nfs` comes with rpcbind, which NFS 4 does not need, and which would open a port.
-fn attach(share: &Share) -> Result<(), String> {
+pub(crate) fn attach(share: &Share) -> Result<(), String> {
     let (address, point) = (reach(share.server())?, share.mount_point());
     fs::create_dir_all(&point).map_err(|error| format!("could not create {}: {error}", point.display()))?;
     let attempt = |version: &str| {
