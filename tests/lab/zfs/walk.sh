@@ -43,11 +43,14 @@ modprobe zfs
 truncate --size=2G /var/tank
 zpool create -m none tank /var/tank
 mkdir -p /etc/waifud
-printf '[node]\nname = "n1"\nadvertise = "192.0.2.1:7443"\n[[pool]]\nname = "fast"\nkind = "zfs"\ndataset = "tank"\n' > /etc/waifud/waifud.toml
+printf '[node]\nname = "n1"\nadvertise = "192.0.2.1:7443"\n' > /etc/waifud/waifud.toml
 printf '[hypervisor]\nshutdown_grace = "1s"\n' >> /etc/waifud/waifud.toml
 waifud init 2> /dev/null
 systemctl start waifud
+await sh -c 'waifuctl node show n1 | grep -q "default (dir): ok"'
+ctl pool add fast --zfs tank
 await has_pool ok
+zfs list tank/waifud
 # A boot sector with cli and hlt, and one partition.
 printf '\372\364%444s\0\0\0\0\203\0\0\0\1\0\0\0\1\0\0\0%48s\125\252' '' '' | tr ' ' '\0' > /var/halt.raw
 truncate --size=1M /var/halt.raw
