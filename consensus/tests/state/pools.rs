@@ -78,7 +78,7 @@ fn pool_stays_where_it_is_and_while_a_vm_uses_it() {
         pool: vm0 has a disk in big; delete it, or move each disk: waifuctl disk move vm0 [DISK] --pool default
         pool: vm0 has a disk in big; delete it, or move each disk: waifuctl disk move vm0 [DISK] --pool default
         zfs: big is on dir /srv/vms, and a pool cannot move. Add another pool, and move the disks
-        dir: the pool big is there already
+        dir: the pool big has this place already, and two pools cannot share one
         name: default has a meaning of its own; choose another name
         dir: "/srv/../etc" has .. or a control character
         nfs: the server must be a name, an IPv4 address, or an IPv6 address in brackets; write SERVER:/PATH, such as 192.168.1.5:/vms

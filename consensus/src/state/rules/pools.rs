@@ -25,7 +25,7 @@ pub(in crate::state) fn may_define(view: View<'_>, new: &ClusterPool) -> Result<
     }
     let meets = |other: &ClusterPool| nodes.as_ref().is_none_or(|nodes| nodes.iter().any(|id| other.is_on(*id)));
     if let Some(other) = others.iter().find(|other| other.source == *source && meets(other)) {
-        bad(field, format!("the pool {} is there already", other.name))?;
+        bad(field, format!("the pool {} has this place already, and two pools cannot share one", other.name))?;
     }
     let Some(old) = same.first() else { return Ok(Vec::new()) };
     if old.source != *source {

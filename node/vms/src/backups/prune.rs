@@ -150,9 +150,9 @@ impl Backups {
             return Err(Error::Claimed);
         }
         let _pruning = known.pruning.try_lock().map_err(|_| Error::Claimed)?;
-        let patience = if by.is_some() { Duration::ZERO } else { WAITS_FOR };
+        let is_daily = by.is_none();
         let task = self.node.jobs.tasks.begin(Kind::Prune, Object::Target(target.name.clone()), "free space", by);
-        let pruned = self.claim_and_prune(&task, target, patience).await;
+        let pruned = self.claim_and_prune(&task, target, is_daily).await;
         if matches!(pruned, Err(Error::Claimed)) {
             // All nodes try the daily prune, so this is no failure.
             task.log(Error::Claimed.to_string());
@@ -161,17 +161,18 @@ impl Backups {
         task.finish(pruned)
     }
 
-    async fn claim_and_prune(&self, task: &Task, target: &Target, patience: Duration) -> Result<Pruned> {
+    async fn claim_and_prune(&self, task: &Task, target: &Target, is_daily: bool) -> Result<Pruned> {
         // A node that cannot reach the target leaves it to the others.
         task.cancellable(self.repository(target)).await??;
         // Opening it takes seconds, in which another node may have done the daily prune.
-        if !patience.is_zero() && self.target(&target.name).await?.pruning.ended_at != target.pruning.ended_at {
+        if is_daily && self.target(&target.name).await?.pruning.ended_at != target.pruning.ended_at {
             return Err(Error::Claimed);
         }
         match self.propose(BackupCommand::Claim { target: target.name.clone(), replaces: target.pruning.claim }).await {
             Err(Error::Propose(ProposeFailure::Refused(_))) => return Err(Error::Claimed),
             claimed => claimed?,
         }
+        let patience = if is_daily { WAITS_FOR } else { Duration::ZERO };
         let pruned = self.free_space(task, target, Instant::now() + patience).await;
         let problem = pruned.as_ref().err().map(|error| chain(error));
         let released = self.propose(BackupCommand::Release { target: target.name.clone(), problem }).await;

@@ -172,7 +172,10 @@ fn check_end(cluster: &mut Cluster, guest: &mut Guest, loss: Loss, owner: usize)
     let missing = (0..guest.written).find(|sector| disks[&None].sectors.get(sector) != Some(&content(*sector)));
     ensure!(missing.is_none(), "sector {missing:?} was written, and is lost");
     let sent = cluster.hosts.iter().flat_map(|host| host.outbox.sent.lock().clone());
-    let told = Vec::from_iter(sent.map(|notice| notice.subject).filter(|subject| subject.contains("unavailable")));
-    ensure!(loss != Loss::Server || (1..=2).contains(&told.len()), "the messages about the server are {told:?}");
+    let subjects = Vec::from_iter(sent.map(|notice| notice.subject).filter(|subject| subject.contains("unavailable")));
+    ensure!(
+        loss != Loss::Server || (1..=2).contains(&subjects.len()),
+        "the messages about the server are {subjects:?}"
+    );
     Ok(())
 }
