@@ -58,11 +58,12 @@ async fn pool_is_added_while_the_nodes_run() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn update_of_hosts_waits_while_data_is_degraded() -> Result<()> {
     let cluster = with_ceph(2).await?;
-    let plan = "cluster update --dry-run -o json";
-    let is_free = || on(&cluster, plan).ok().filter(|plan| !plan.contains("no host begins"));
+    let notes = || says(&cluster, &["cluster", "update", "--dry-run"]).ok();
+    let is_free = || notes().filter(|notes| !notes.contains("no host begins"));
     wait("a healthy Ceph", async || is_free()).await?;
     ceph(&cluster).run("ceph osd pool set vms size 2; ceph osd pool set vms min_size 1")?;
-    shows(&cluster, 1, plan, "Degraded data redundancy").await?;
+    let is_held = || notes().filter(|notes| notes.contains("Degraded data redundancy"));
+    wait("Ceph's words in the plan", async || is_held()).await.with_context(|| format!("{:?}", notes()))?;
     ceph(&cluster).run("ceph health mute PG_DEGRADED --sticky; ceph health mute PG_AVAILABILITY --sticky")?;
     wait("a muted check not to count", async || is_free()).await.map(drop)
 }

@@ -41,7 +41,7 @@ async fn copies_of_a_node_leave_its_guest_alone() -> Result<()> {
 
     let restore = format!("{} restore {state} --password-file {password} --name n1", program("waifud")?.display());
     begin(&mut cluster, &format!("{restore} --drill"))?;
-    shows(&cluster, SPARE, "show web -o json", "a recovery drill leaves Ceph alone").await?;
+    shows(&cluster, SPARE, "show web -o json", "a recovery drill leaves Ceph and NFS alone").await?;
     refused(&cluster, SPARE, &["failover", "shop", "--force", "--yes"], "pool ceph")?;
     shows(&cluster, SPARE, "backup status -o json", "its node is silent").await?;
     ctl(&cluster, SPARE, &["backup", "restore", "--lost", "--yes"])?;
