@@ -18,13 +18,13 @@ function health({ health, asleep }) {
 const measured = (value, unit) => (value === undefined ? UNKNOWN : `${value} ${unit}`);
 
 /** @param {Life} life @param {() => ClusterNode | undefined} node */
-export function driveTable(life, node) {
+export function drivesOf(life, node) {
   /** @type {import("../store/resource.js").Resource<Api.Drive[]>} */
   const all = resource(life, () => (node()?.witness === true ? "" : "/drives"), { followsChanges: false });
-  return table({
+  const drives = table({
     caption: "Drives",
     empty: "This node reports no drives.",
-    rows: () => (all.problem ? [] : all.value?.filter((drive) => drive.node === node()?.name)),
+    rows: () => all.value?.filter((drive) => drive.node === node()?.name),
     key: (drive) => drive.name,
     columns: [
       { title: "Name", cell: (drive) => drive.name },
@@ -39,4 +39,5 @@ export function driveTable(life, node) {
       },
     ],
   });
+  return { drives, driveProblem: () => all.problem };
 }

@@ -21,7 +21,7 @@ import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
 import html from "./node.html";
 import { addDevice, deviceTable } from "./node-devices.js";
-import { driveTable } from "./node-drives.js";
+import { drivesOf } from "./node-drives.js";
 import { evacuationProgress, replicaTable, vmTable } from "./node-vms.js";
 
 /** @type {Record<string, Piece>} */
@@ -177,7 +177,7 @@ export default view(html, (life) => {
     vmsLink: () => vmsWith("node", route.parts[1]),
     addDevice,
     devices: deviceTable(node),
-    drives: driveTable(life, node),
+    ...drivesOf(life, node),
     facts: factList(() => facts(node())),
     pools: table({
       caption: "Pools",

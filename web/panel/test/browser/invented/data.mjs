@@ -314,7 +314,7 @@ export function inventCluster(count = NAMES.length) {
     ],
     "/vms/*/disks": { disks: [] },
     "POST /vms/*/migrate": { to: "ume", mode: "live", bytes: 42e9, seconds: 380, left_behind: [], obstacles: [] },
-    "GET /drives": [
+    "/drives": [
       {
         node: "yuzu",
         name: "nvme0n1",

@@ -26,7 +26,7 @@ export const PAGES = [
   ["templates", "/templates", "Fedora 43"],
   ["template", "/templates/debian-13", "Versions kept"],
   ["nodes", "/nodes", "A cordoned node"],
-  ["node", "/nodes/yuzu", "There is no KVM"],
+  ["node", "/nodes/yuzu", "2040 sectors were replaced"],
   ["backups", "/backups", "offsite"],
   ["alerts", "/alerts", "chat.example.org"],
   ["settings", "/settings", "chat.example.org"],
