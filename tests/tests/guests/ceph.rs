@@ -60,6 +60,8 @@ async fn update_of_hosts_waits_while_data_is_degraded() -> Result<()> {
     let cluster = with_ceph(2).await?;
     let notes = || says(&cluster, &["cluster", "update", "--dry-run"]).ok();
     let is_free = || notes().filter(|notes| !notes.contains("no host begins"));
+    // The lab's manager has no modules.
+    ceph(&cluster).run("ceph health mute MGR_MODULE_ERROR --sticky")?;
     wait("a healthy Ceph", async || is_free()).await?;
     ceph(&cluster).run("ceph osd pool set vms size 2; ceph osd pool set vms min_size 1")?;
     let is_held = || notes().filter(|notes| notes.contains("Degraded data redundancy"));
