@@ -43,7 +43,6 @@ const NEWEST_WITHIN: Duration = Duration::from_secs(1);
 pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Result<Json<ClusterStatus>, Failure> {
     let mut status =
         view::cluster_status(&app.consensus, &app.digests, &app.observed(), &caller.scope, app.clock.now()).await?;
-    view::power::excuse_reboot(&app, &mut status.advice).await?;
     // The reasons may name any VM.
     if caller.scope.is_whole() {
         status.advice.splice(0..0, view::power::advice(&app).await?);

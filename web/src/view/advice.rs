@@ -17,10 +17,11 @@ use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved,
 const MAKE_ROOM: &str =
     "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then";
 
-/// `replicated` are the silent nodes with a VM that has a replica or is on Ceph or NFS.
+/// `replicated` are the silent nodes with a VM that has a replica or is on Ceph or NFS. The host that is `rebooting` in its turn
+/// needs no help; if it stays away, the reboot stops.
 pub(super) fn advice(
     nodes: &[Node],
-    (reserved, replicated): (&BTreeMap<NodeId, Reserved>, &BTreeSet<NodeId>),
+    (reserved, replicated, rebooting): (&BTreeMap<NodeId, Reserved>, &BTreeSet<NodeId>, Option<NodeId>),
     status: &Status,
     quorum_status: &QuorumStatus,
     observed: &Observed,
@@ -57,7 +58,7 @@ pub(super) fn advice(
     if !quorum_status.quorum {
         // Where another history exists, another takeover would make things worse.
         found.push(no_quorum(&silent, status, quorum_status, parted.is_empty()));
-    } else if let Some(advice) = must_stay_on(nodes, &silent, status) {
+    } else if let Some(advice) = must_stay_on(nodes, &silent, status, rebooting) {
         found.push(advice);
     }
     found.extend(nodes.iter().filter_map(|node| {
@@ -82,7 +83,9 @@ pub(super) fn advice(
     found.extend(copies_differ(nodes, observed));
     found.extend(silent.into_iter().map(|node| {
         let vms = reserved.get(&node.id).map_or(0, |reserved| reserved.vms);
-        node_silent(node, observed.seen(node.id), (vms, replicated.contains(&node.id)), quorum_status.quorum)
+        let advice =
+            node_silent(node, observed.seen(node.id), (vms, replicated.contains(&node.id)), quorum_status.quorum);
+        if rebooting == Some(node.id) { Advice { remedy: Some(wait_for_reboot(node)), ..advice } } else { advice }
     }));
     found.extend(two_nodes(nodes, status));
     found
@@ -132,15 +135,16 @@ fn no_quorum(silent: &[&Node], status: &Status, quorum_status: &QuorumStatus, ma
 }
 
 /// Warns if some voters are off and one more loss would stop all changes.
-fn must_stay_on(nodes: &[Node], silent: &[&Node], status: &Status) -> Option<Advice> {
+fn must_stay_on(nodes: &[Node], silent: &[&Node], status: &Status, rebooting: Option<NodeId>) -> Option<Advice> {
     let votes = |node: &&Node| status.voters.contains(&node.id);
     let off: Vec<&Node> = silent.iter().copied().filter(votes).collect();
     let on: Vec<&Node> = nodes.iter().filter(votes).filter(|node| !silent.iter().any(|s| s.id == node.id)).collect();
     if off.is_empty() || on.len() > status.voters.len() / 2 + 1 {
         return None;
     }
+    let (rebooting, failed): (Vec<&Node>, _) = off.iter().partition(|node| rebooting == Some(node.id));
     Some(Advice {
-        silent_node: off.first().map(|node| node.name.clone()),
+        silent_node: failed.first().or(off.first()).map(|node| node.name.clone()),
         code: "must_stay_on".to_owned(),
         message: format!(
             "these nodes must stay on: {}. Only {} of {} voters are on; if one more fails, nothing can be created, \
@@ -149,8 +153,15 @@ fn must_stay_on(nodes: &[Node], silent: &[&Node], status: &Status) -> Option<Adv
             on.len(),
             status.voters.len()
         ),
-        remedy: Some(format!("switch {} on before another node fails", names(&off))),
+        remedy: Some(match rebooting.first().filter(|_| failed.is_empty()) {
+            Some(node) => wait_for_reboot(node),
+            None => format!("switch {} on before another node fails", names(&failed)),
+        }),
     })
+}
+
+fn wait_for_reboot(node: &Node) -> String {
+    format!("wait until {} has rebooted", node.name)
 }
 
 /// Lists the likely causes before removal, because removal gives up the data on the node's disks.

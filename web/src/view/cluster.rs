@@ -16,8 +16,8 @@ pub(crate) async fn status(
     scope: &Scope,
     now: Timestamp,
 ) -> Result<ClusterStatus, Failure> {
-    let (cluster, cas, nodes, reserved) = consensus
-        .read(|view| Ok((view.cluster()?, view.https_cas()?, view.nodes()?, view.reserved_by_node()?)))
+    let (cluster, cas, nodes, reserved, reboot) = consensus
+        .read(|view| Ok((view.cluster()?, view.https_cas()?, view.nodes()?, view.reserved_by_node()?, view.reboot()?)))
         .await?;
     let cluster = cluster.ok_or(ControlError::NotInitialised)?;
     let status = consensus.status().borrow().clone();
@@ -37,8 +37,16 @@ pub(crate) async fn status(
         Ok(found)
     });
     let replicated = replicated.await?;
-    let mut advice =
-        advice(&nodes, (&reserved, &replicated), &status, &quorum_status, observed, cluster.feature_level, scope);
+    let rebooting = reboot.and_then(|reboot| Some(reboot.going_down()?.node));
+    let mut advice = advice(
+        &nodes,
+        (&reserved, &replicated, rebooting),
+        &status,
+        &quorum_status,
+        observed,
+        cluster.feature_level,
+        scope,
+    );
     advice.extend(https.next.is_some().then(unused_https_ca));
     let name = |id: NodeId| nodes.iter().find(|node| node.id == id).map(|node| node.name.clone());
     Ok(ClusterStatus {

@@ -48,17 +48,6 @@ pub(crate) async fn last_reboot(app: &App) -> Result<wire::Reboot, Failure> {
     Ok(wire::Reboot { id: Some(id), hosts: hosts.collect(), stopped, notes: Vec::new(), update })
 }
 
-/// A host that reboots in its turn needs no help. If it stays away, the reboot stops, and the usual advice holds again.
-pub(crate) async fn excuse_reboot(app: &App, advice: &mut [Advice]) -> Result<(), Failure> {
-    let last = last_reboot(app).await?;
-    let is_down = |host: &&RebootHost| last.stopped.is_none() && host.phase == TurnPhase::Rebooting.to_string();
-    let Some(RebootHost { node, .. }) = last.open().next().filter(is_down) else { return Ok(()) };
-    for advice in advice.iter_mut().filter(|advice| advice.silent_node.as_ref() == Some(node)) {
-        advice.remedy = Some(format!("wait until {node} has rebooted"));
-    }
-    Ok(())
-}
-
 pub(crate) async fn advice(app: &App) -> Result<Vec<Advice>, Failure> {
     let last = last_reboot(app).await?;
     let (noun, names) = (last.noun(), Vec::from_iter(last.open().map(|host| host.node.as_str())));

@@ -1,11 +1,19 @@
 //! A cluster of three nodes: equal answers from all of them, lost quorum, metrics, readiness and upgrades.
 
-use crate::fixture::{Answer, Cluster, delete, get, node_id};
+use crate::fixture::{Answer, Cluster, NOW, delete, get, node_id};
 use expect_test::expect;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use waifud_api::cluster::StateDigest;
-use waifud_model::{digest::Blake3, level, token::Role};
+use waifud_model::{
+    command::{Actor, Command},
+    digest::Blake3,
+    ids::TaskId,
+    level,
+    migration::MigrationCommand,
+    reboot::{Reboot, RebootCommand, Turn, TurnPhase},
+    token::Role,
+};
 
 #[tokio::test]
 async fn all_nodes_return_the_same_answers() {
@@ -137,6 +145,35 @@ async fn reads_work_and_writes_fail_without_quorum() {
           }
         ]"#]]
     .assert_eq(&serde_json::to_string_pretty(&advice).unwrap());
+}
+
+#[tokio::test]
+async fn only_the_host_that_reboots_in_its_turn_needs_no_help() {
+    let cluster = Cluster::start(3).await;
+    let (node, id) = (&cluster.nodes[1], TaskId::from_random(1));
+    let reboot = Reboot {
+        id,
+        history: node.consensus.history().unwrap(),
+        restart: false,
+        stop: false,
+        turns: vec![Turn { node: node_id(1), boot: String::new(), phase: TurnPhase::Waiting }],
+        since: NOW,
+        has_cordoned: false,
+        stopped: None,
+        update: None,
+    };
+    for command in [RebootCommand::Begin(reboot.into()), RebootCommand::Advance(id, node_id(1), TurnPhase::Rebooting)] {
+        let actor = Actor::Local { node: node_id(2), uid: 0 };
+        node.propose_as(actor, command.verb(), Command::Migration(MigrationCommand::Reboot(command))).await;
+    }
+    cluster.cut();
+    let advice = node.get("/api/v1/cluster").await.json()["advice"].clone();
+    let remedy = |name: &str| {
+        let found = advice.as_array().unwrap().iter().find(|advice| advice["silent_node"] == name);
+        found.unwrap()["remedy"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(remedy("n1"), "wait until n1 has rebooted");
+    assert!(remedy("n3").starts_with("see that the machine is on"));
 }
 
 #[tokio::test]
