@@ -21,7 +21,7 @@ use std::{
 use waifud_api::{backup::RecoverySheet, cluster::ClusterBackup, time::Time};
 use waifud_common::{
     causes::chain,
-    nfs::{self, Share},
+    nfs::{self, NfsError, Share},
     text::decode,
 };
 use waifud_consensus::recover::StateCopy;
@@ -38,7 +38,8 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     let id = matches.get_one::<String>("backup").cloned();
     let fetched = match target {
         Some(target) => {
-            mount_share(&target.location)?;
+            let location = target.location.clone();
+            tokio::task::spawn_blocking(move || mount_share(&location)).await??;
             Some(tokio::task::spawn_blocking(move || fetch_state(target.into(), id.as_deref())).await??)
         }
         None if id.is_some() => return Err("--backup needs a recovery sheet or the location of a target".into()),
@@ -225,10 +226,10 @@ fn target(given: &Path, matches: &ArgMatches) -> Result<Option<RecoverySheet>, B
 }
 
 /// The unit that mounts for the daemon is stopped with it, and this command has the rights itself.
-fn mount_share(location: &str) -> Result<(), Box<dyn Error>> {
+fn mount_share(location: &str) -> Result<(), NfsError> {
     let share = location.strip_prefix(nfs::LOCATION).map(str::parse::<Share>).transpose()?;
     let Some(share) = share.filter(|share| !share.is_mounted()) else { return Ok(()) };
-    Ok(shares::attach(&share).map_err(|why| format!("could not mount {share}: {why}"))?)
+    shares::attach(&share).map_err(|why| NfsError(format!("could not mount {share}: {why}")))
 }
 
 fn password(matches: &ArgMatches) -> Result<String, Box<dyn Error>> {
