@@ -56,7 +56,7 @@ async fn pool_is_added_while_the_nodes_run() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn update_of_hosts_waits_while_data_is_degraded() -> Result<()> {
+async fn plan_of_an_update_names_degraded_data() -> Result<()> {
     let cluster = with_ceph(2).await?;
     let notes = || says(&cluster, &["cluster", "update", "--dry-run"]).ok();
     let is_free = || notes().filter(|notes| !notes.contains("no host begins"));
