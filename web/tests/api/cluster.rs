@@ -162,8 +162,10 @@ async fn only_the_host_that_reboots_in_its_turn_needs_no_help() {
         stopped: None,
         update: None,
     };
-    for command in [RebootCommand::Begin(reboot.into()), RebootCommand::Advance(id, node_id(1), TurnPhase::Rebooting)] {
-        let actor = Actor::Local { node: node_id(2), uid: 0 };
+    for (actor, command) in [
+        (Actor::Local { node: node_id(2), uid: 0 }, RebootCommand::Begin(reboot.into())),
+        (Actor::Node(node_id(1)), RebootCommand::Advance(id, node_id(1), TurnPhase::Rebooting)),
+    ] {
         node.propose_as(actor, command.verb(), Command::Migration(MigrationCommand::Reboot(command))).await;
     }
     cluster.cut();
