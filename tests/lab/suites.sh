@@ -76,7 +76,7 @@ suite moving slow 20 node/vms/src/{moves,replicas} $libvirt/{memory,migration}.r
 	tests/tests/guests/{further,growth,moves,move_faults,reboots,replicas}.rs
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
 
-suite network slow 15 node/net/src node/src/guests/{closed.rs,firewall.rs,'forwards*',storage_servers.rs} 'consensus/model/src/firewall*' \
+suite network slow 20 node/net/{src,templates} node/src/guests/{closed.rs,firewall.rs,'forwards*',ipv6.rs,storage_servers.rs} 'consensus/model/src/firewall*' \
 	'web/control/src/'{firewall,forwards}'*' 'tests/tests/guests/'{firewall,forwards}'*'
 network() { with_guests "${network_tests[@]}"; }
 

@@ -200,10 +200,10 @@ impl Cluster {
         let host = self.lab.host(index);
         let file = host.path("/etc/waifud/waifud.toml");
         fs::create_dir_all(file.parent().context("a file without a directory")?)?;
-        fs::write(
-            file,
-            format!("[node]\nname = \"{}\"\nadvertise = \"{}:7443\"\n{settings}", host.name(), host.address()),
-        )?;
+        // A test may have given the host this address in place of its usual one.
+        let ipv6 = format!("2001:db8::{index}");
+        let address = if host.has_address(&ipv6) { format!("[{ipv6}]") } else { host.address().to_string() };
+        fs::write(file, format!("[node]\nname = \"{}\"\nadvertise = \"{address}:7443\"\n{settings}", host.name()))?;
         Ok(())
     }
 

@@ -55,7 +55,7 @@ handle() { # ACTION SUBSYSTEM PATH [MODALIAS]
 	[ "$1" != add ] || [ -z "$4" ] || load "$4"
 	case $1:$2:$name in
 	add:net:*) add_card "$name" ;;
-	remove:net:*) kill "$(cat "/run/appliance/card.$name/pid")" && rm -rf /run/appliance/*."$name" ;;
+	remove:net:*) cat "/run/appliance/card.$name"/pid* | xargs kill && rm -rf /run/appliance/*."$name" ;;
 	add:cpu:*) echo 1 > "$3/online" ;;
 	add:block:vd*) [ ! -e "$3/serial" ] || { read -r serial < "$3/serial"; [ -z "$serial" ] || link "$name" /dev/disk/by-id "virtio-$serial"; } ;;
 	add:tty:ttyUSB* | add:tty:ttyACM*) share dialout "$3" && link "$name" /dev/serial/by-id "$(serial_name "$3")" ;;

@@ -1,10 +1,11 @@
 #!/bin/sh
-# udhcpc calls this script with the event as $1 and the lease in the environment.
+# udhcpc and udhcpc6 call this script with the event as $1 and the lease in the environment.
 # It records each lease in /run/appliance/lease.CARD, and links that of the cluster's card as /run/appliance/cluster.
 # shellcheck disable=SC2154
 cd /run/appliance || exit
 
-case $1 in
+case ${FAMILY:-}$1 in
+6bound | 6renew) ip address replace "$ipv6/128" dev "$interface" ;;
 deconfig)
 	ip -4 address flush dev "$interface"
 	rm -f "lease.$interface"
@@ -33,5 +34,11 @@ bound | renew)
 	# Only the cluster's name server knows the other VMs.
 	if [ $metric = 200 ] || [ ! -e cluster ]; then grep -v '^#' "new.$interface" > /run/resolv.conf; fi
 	mv "new.$interface" "lease.$interface"
+	if [ $metric = 200 ] && [ ! -e "card.$interface/pid6" ] && [ -e /proc/sys/net/ipv6 ]; then
+		# Docker may turn on forwarding, which would end the routes that the kernel has learnt.
+		echo 2 > "/proc/sys/net/ipv6/conf/$interface/accept_ra"
+		echo 64 > "/proc/sys/net/ipv6/conf/$interface/accept_ra_rt_info_max_plen"
+		FAMILY=6 udhcpc6 -f -i "$interface" -s "$0" -p "$PWD/card.$interface/pid6" -T 1 -t 3 -A 20 < /dev/null > /dev/null 2>&1 &
+	fi
 	;;
 esac

@@ -35,6 +35,9 @@ pub struct ClusterSettings {
     /// Sorted by their names. Since feature level 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<ClusterPool>,
+    /// Whether VMs have IPv6. Since feature level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ipv6: bool,
 }
 
 impl ClusterSettings {
@@ -86,6 +89,9 @@ pub struct SettingsChange {
     /// Only for the cluster. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heal_after: Option<u32>,
+    /// Only for the cluster. Since feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<bool>,
 }
 
 impl SettingsChange {

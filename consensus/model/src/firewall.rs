@@ -17,7 +17,7 @@ use crate::{
     labels::Labels,
     vm::VmSpec,
 };
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
@@ -49,7 +49,8 @@ pub enum Service {
 pub enum Source {
     /// The VMs that have all of these labels.
     Labels(Labels),
-    Network(Ipv4Net),
+    /// One of IPv4 admits its VMs by both families.
+    Network(#[serde(with = "crate::untagged")] IpNet),
 }
 
 /// What a VM reaches by itself, from the most to the least.
@@ -95,6 +96,10 @@ impl Rule {
         }
     }
 
+    pub const fn uses_ipv6(&self) -> bool {
+        matches!(self, Self::Allow(Allow { from: Source::Network(IpNet::V6(_)), .. }))
+    }
+
     /// Whether it names a VM, at either end.
     pub fn names(&self, VmSpec { labels, passive, .. }: &VmSpec) -> bool {
         self.guards(labels)
@@ -113,7 +118,7 @@ impl Service {
 }
 
 impl Source {
-    pub const ANYWHERE: Self = Self::Network(Ipv4Net::new_assert(std::net::Ipv4Addr::UNSPECIFIED, 0));
+    pub const ANYWHERE: Self = Self::Network(IpNet::V4(Ipv4Net::new_assert(std::net::Ipv4Addr::UNSPECIFIED, 0)));
 
     /// Reads a list such as `app=web,env=prod,10.1.0.0/24`. Its labels together are one source, and each network is another.
     pub fn list(text: &str) -> Result<Vec<Self>, String> {

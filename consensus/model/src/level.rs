@@ -7,8 +7,8 @@
 use crate::{
     backup::{Backup, BackupCommand},
     command::{Command, CreateVm},
-    firewall::RuleCommand,
-    forward::ForwardCommand,
+    firewall::{Rule, RuleCommand},
+    forward::{ForwardCommand, Grant},
     host::HostCommand,
     limits::TokenLimits,
     migration::MigrationCommand,
@@ -49,10 +49,14 @@ impl Command {
             Self::Backup(command) => of_backup_command(command),
             Self::Migration(command) => of_migration_command(command),
             Self::Rule(RuleCommand::OpenStorage(_) | RuleCommand::CloseStorage(_)) | Self::Safety(_) => FIFTH,
-            Self::Host(HostCommand::Configure(_, change)) => fifth_if(change.heal_after.is_some()),
-            Self::Rule(RuleCommand::Add(_) | RuleCommand::Delete(_))
+            Self::Host(HostCommand::Configure(_, change)) => {
+                fifth_if(change.heal_after.is_some() || change.ipv6.is_some())
+            }
+            Self::Rule(RuleCommand::Add(rules)) => fifth_if(rules.iter().any(Rule::uses_ipv6)),
+            Self::Forward(ForwardCommand::Add { forward, .. }) => fifth_if(forward.uses_ipv6()),
+            Self::Rule(RuleCommand::Delete(_))
             | Self::Sso(SsoCommand::SetProvider(_) | SsoCommand::Unmap(_) | SsoCommand::SignIn(_))
-            | Self::Forward(ForwardCommand::Add { .. } | ForwardCommand::Delete(_))
+            | Self::Forward(ForwardCommand::Delete(_))
             | Self::Host(HostCommand::Report(..))
             | Self::Host(HostCommand::AddDevice(..) | HostCommand::RemoveDevice(..))
             | Self::InitCluster(_)
@@ -101,7 +105,9 @@ fn of_new_vm(create: &CreateVm) -> u32 {
 }
 
 fn of_rights(role: Role, limits: Option<&TokenLimits>) -> u32 {
-    fifth_if(role == Role::User || limits.is_some_and(|limits| limits.reaches_scope || limits.backups))
+    let is_ipv6 = |grant: &Grant| matches!(grant, Grant::Address(at) if at.is_ipv6());
+    let is_new = |limits: &TokenLimits| limits.reaches_scope || limits.backups || limits.forwards.iter().any(is_ipv6);
+    fifth_if(role == Role::User || limits.is_some_and(is_new))
 }
 
 fn of_template_command(command: &TemplateCommand) -> u32 {

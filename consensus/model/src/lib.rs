@@ -40,6 +40,7 @@ pub mod host;
 pub mod ids;
 pub mod import;
 pub mod invariant;
+pub mod ipv6;
 pub mod labels;
 pub mod lease;
 pub mod level;
@@ -65,6 +66,7 @@ pub mod storage;
 pub mod template;
 pub mod time;
 pub mod token;
+pub mod untagged;
 mod verb;
 pub mod vm;
 

@@ -31,7 +31,7 @@ const SUBNET_PREFIX_MAX: u8 = 28;
 
 /// Address blocks that are free for private use: RFC 1918, RFC 6598 (shared by carriers, and by Tailscale in part) and
 /// RFC 2544 (benchmarks).
-const PRIVATE: [Ipv4Net; 5] = [
+pub const PRIVATE: [Ipv4Net; 5] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),

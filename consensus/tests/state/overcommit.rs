@@ -15,7 +15,7 @@ use waifud_model::{
 fn configure(node: Option<u8>, running_only: Option<bool>, disk: Option<u32>) -> Command {
     Command::Host(HostCommand::Configure(
         node.map(node_id),
-        SettingsChange { time_zone: None, running_only, disk, heal_after: None },
+        SettingsChange { running_only, disk, ..SettingsChange::default() },
     ))
 }
 

@@ -10,10 +10,9 @@ use super::{
     survey::{Options, describe},
 };
 use crate::{context::Context, exit::Failure, views::forward::requested_target};
-use ipnet::Ipv4Net;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::IpAddr,
 };
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
@@ -24,7 +23,7 @@ use waifud_api::{
 };
 use waifud_model::{
     firewall::{Rule, Service, spelled},
-    forward::{Ports, Protocol, is_global},
+    forward::{Ports, Protocol, clients, is_global},
     labels::Labels,
     name::VmName,
     vm::Phase,
@@ -312,7 +311,7 @@ const fn target(rule: &Rule) -> Option<&Labels> {
 
 /// Forwards that do not overlap, by their addresses.
 #[derive(Default)]
-pub(super) struct Openings<'a>(BTreeMap<Option<Ipv4Addr>, ByFirstPort<'a>>);
+pub(super) struct Openings<'a>(BTreeMap<Option<IpAddr>, ByFirstPort<'a>>);
 
 type ByFirstPort<'a> = BTreeMap<Option<(Protocol, u16)>, &'a ForwardCreate>;
 
@@ -339,15 +338,15 @@ impl<'a> Openings<'a> {
 
 /// Whether a forward lets a client reach a port of the guest that `wanted` do not, at the same addresses.
 fn admits_more(forward: &Forward, wanted: &[&ForwardCreate]) -> bool {
-    let networks = |from: &BTreeSet<Ipv4Net>| match from.is_empty() {
-        true => vec![Ipv4Net::default()],
-        false => from.iter().copied().collect(),
-    };
     // Without networks, a forward leaves the hosts' global addresses closed.
-    let is_public = forward.at.is_none() && forward.addresses.iter().any(|open| is_global(open.address));
+    let is_public =
+        forward.at.is_none() && forward.addresses.iter().any(|open| open.address.is_ipv4() && is_global(open.address));
     let mut offered = Vec::new();
-    for one in wanted.iter().filter(|one| one.at == forward.at && !(is_public && one.from.is_empty())) {
-        offered.extend(networks(&one.from).into_iter().map(|network| (Service::behind(one.ports), network)));
+    for one in wanted
+        .iter()
+        .filter(|one| one.at == forward.at && !(is_public && one.from.iter().all(|from| from.addr().is_ipv6())))
+    {
+        offered.extend(clients(one.at, &one.from).map(|network| (Service::behind(one.ports), network)));
     }
-    networks(&forward.from).into_iter().any(|from| !Service::behind(forward.ports).is_covered(from, &offered))
+    clients(forward.at, &forward.from).any(|from| !Service::behind(forward.ports).is_covered(from, &offered))
 }

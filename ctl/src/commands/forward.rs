@@ -8,8 +8,8 @@ use crate::{
     views::forward::{arguments, places, target},
     wait,
 };
-use ipnet::Ipv4Net;
-use std::{net::Ipv4Addr, str::FromStr};
+use ipnet::IpNet;
+use std::{net::IpAddr, str::FromStr};
 use waifud_api::{
     client::IdempotencyKey,
     exit::Exit,
@@ -29,6 +29,8 @@ pub(crate) enum Command {
   waifuctl net forward add web-1 8080:80
   waifuctl net forward add app=dns 53 53/udp --at 192.168.1.53
   waifuctl net forward add db-1 5432 --from 192.168.1.0/24
+  waifuctl net forward add web-1 443 --from ::/0
+  waifuctl net forward add web-1 443 --at ::50 --from ::/0
   waifuctl net forward add nas --at 192.168.1.50
   waifuctl net forward add --cluster --at 192.168.1.10")]
     Add(Add),
@@ -59,9 +61,9 @@ pub(crate) struct Which {
     _by_labels: bool,
     /// 443; 8080:80 for another port in the guest; 53/udp; 5000-5010
     ports: Vec<Ports>,
-    /// Floating address: a free one of the LAN, which a host then holds. Without ports, all of it is the VM's
+    /// Floating address: a free one of the LAN, which a host then holds. Without ports, all of it is the VM's. ::50 follows the LAN's IPv6 prefix
     #[arg(long, value_name = "ADDRESS")]
-    at: Option<Ipv4Addr>,
+    at: Option<IpAddr>,
     /// The cluster's own floating address, for the panel and the API
     #[arg(long, conflicts_with_all = ["target", "ports"])]
     cluster: bool,
@@ -74,9 +76,9 @@ pub(crate) struct Which {
 pub(crate) struct Add {
     #[command(flatten)]
     which: Which,
-    /// Network or address that may connect; may be given several times [default: all, but not at global addresses]. A port that the firewall closes needs it
+    /// Network or address that may connect; may be given several times [default: all, but not at global addresses]. A port that the firewall closes needs it, and so does IPv6
     #[arg(long, value_name = "NETWORK", value_delimiter = ',', value_parser = network)]
-    from: Vec<Ipv4Net>,
+    from: Vec<IpNet>,
     /// Take the place of a forward with the same address and ports
     #[arg(long)]
     replace: bool,

@@ -4,12 +4,12 @@ use crate::{
     app::{self, Project, Source},
     exit::Failure,
 };
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde::Serialize;
 use std::{
     collections::BTreeMap,
     fs, io,
-    net::Ipv4Addr,
+    net::IpAddr,
     path::{Path, PathBuf},
 };
 use waifud_api::app::{AppPlan, AppUp};
@@ -38,10 +38,10 @@ pub(crate) struct Variables {
 pub(crate) struct Opening {
     /// Floating address for the published ports [default: where they are; at first, all hosts]
     #[arg(long, value_name = "ADDRESS")]
-    at: Option<Ipv4Addr>,
+    at: Option<IpAddr>,
     /// Network that may connect to them, such as 192.168.1.0/24; may be given several times [default: as before; at first, all]
     #[arg(long, value_name = "NETWORK", value_delimiter = ',', value_parser = network)]
-    from: Vec<Ipv4Net>,
+    from: Vec<IpNet>,
 }
 
 /// The options of `docker run` that `create` has.

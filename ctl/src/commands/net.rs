@@ -6,7 +6,7 @@ use crate::{
     complete,
     context::Context,
     exit::{self, Failure},
-    output::{self, Select},
+    output::{self, Cell, Column, Row, Select, Style},
     peer::{PrivateKey, WgQuick, for_app},
     views::net::{routes, summary},
     wait,
@@ -22,6 +22,7 @@ use waifud_api::{
     client::IdempotencyKey,
     exit::Exit,
     net::{Net, NetPeer, NetPeerCreate},
+    settings::SettingsUpdate,
 };
 use waifud_common::{files, text};
 use waifud_model::{mesh::MeshKey, name::PeerName};
@@ -36,6 +37,15 @@ pub(crate) enum Command {
         /// Print the commands that add routes to the guests on a Linux router
         #[arg(long)]
         routes: bool,
+    },
+    /// Switch IPv6 on or off for all VMs, or show whether it is on
+    #[command(before_help = "Examples:
+  waifuctl net ipv6 on
+  waifuctl net ipv6")]
+    Ipv6 {
+        /// With on, each VM gets a private address and reaches the IPv6 internet through its host. Nothing opens to the outside
+        #[arg(value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
+        switch: Option<String>,
     },
     /// Manage forwards: ports and floating addresses at which the LAN reaches VMs
     #[command(subcommand)]
@@ -122,6 +132,7 @@ struct Configured<'a> {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::List { routes } => list(context, routes).await,
+        Command::Ipv6 { switch } => ipv6(context, switch.map(|word| word == "on")).await,
         Command::Forward(command) => forward::run(context, command).await,
         Command::Firewall(command) => firewall::run(context, command).await,
         Command::Peer(Peer::Add(args)) => add(context, args).await,
@@ -135,6 +146,45 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Peer(Peer::Delete { names, dry_run }) => delete(context, &names, dry_run).await,
     }
+}
+
+/// The prefix of the VMs' IPv6 addresses, for structured output.
+#[derive(Debug, Serialize)]
+struct Ipv6 {
+    on: bool,
+    prefix: Option<ipnet::Ipv6Net>,
+}
+
+impl Row for Ipv6 {
+    const COLUMNS: &'static [Column] = &[Column::text("IPV6"), Column::text("PREFIX")];
+
+    fn cells(&self, _: &Style) -> Vec<Cell> {
+        vec![self.name().into(), Cell::or_dash(self.prefix)]
+    }
+
+    fn name(&self) -> String {
+        if self.on { "on" } else { "off" }.to_owned()
+    }
+}
+
+async fn ipv6(context: &Context, switch: Option<bool>) -> Result<(), Failure> {
+    context.out.check::<Ipv6>()?;
+    if switch.is_some() {
+        let update = SettingsUpdate { ipv6: switch, ..SettingsUpdate::default() };
+        context.value(wait::accepted(context.client.set_cluster(&update)).await?);
+    }
+    let prefix = context.value(context.client.net().await?).ipv6;
+    match (switch, prefix) {
+        (Some(true), Some(prefix)) => {
+            context.hint(&format!("guests take their addresses in {prefix}; to see one: waifuctl ip -6 VM"))
+        }
+        (Some(false), _) => {
+            context.hint("rules and forwards for IPv6 are kept, and apply again when it is switched on")
+        }
+        _ => {}
+    }
+    let state = Ipv6 { on: prefix.is_some(), prefix };
+    context.out.word(&state, &state.name())
 }
 
 async fn list(context: &Context, want_routes: bool) -> Result<(), Failure> {

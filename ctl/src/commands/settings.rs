@@ -30,7 +30,7 @@ pub(super) fn seconds(text: &str) -> Result<u32, &'static str> {
 impl Args {
     fn update(&self, time_zone: Option<TimeZone>) -> SettingsUpdate {
         let running_only = self.count_memory.as_ref().map(|word| word == "running");
-        SettingsUpdate { time_zone, running_only, overcommit_disk: self.overcommit_disk, heal_after: None }
+        SettingsUpdate { time_zone, running_only, overcommit_disk: self.overcommit_disk, ..SettingsUpdate::default() }
     }
 
     fn warn(&self, context: &Context) {
@@ -85,6 +85,7 @@ pub(super) async fn of_cluster(
             .with("time zone", &settings.time_zone)
             .with("overcommit", overcommit(settings.overcommit))
             .with_some("heal after", settings.heal_after.map(with_unit))
+            .with_some("IPv6", settings.ipv6.then_some("on"))
     })
 }
 

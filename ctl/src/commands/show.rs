@@ -44,6 +44,9 @@ pub(crate) struct IpArgs {
     /// Print its first address on a bridge instead
     #[arg(long, conflicts_with = "wait")]
     lan: bool,
+    /// Print its IPv6 address instead
+    #[arg(short = '6', long)]
+    ipv6: bool,
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
@@ -99,7 +102,8 @@ pub(crate) async fn ip(context: &Context, args: &IpArgs) -> Result<(), Failure> 
         vm = wait::until_reachable(context, vm).await?;
     }
     let lan = &vm.status.lan_addresses;
-    let Some(&ip) = (if args.lan { lan.first() } else { Some(&vm.ip.into()) }) else {
+    let own = if args.ipv6 && !args.lan { ipv6(context, &vm).await?.into() } else { vm.ip.into() };
+    let Some(&ip) = (if args.lan { lan.iter().find(|ip| ip.is_ipv6() || !args.ipv6) } else { Some(&own) }) else {
         let message = format!("{} has not been seen with an address on a bridge", vm.name);
         let hint = match vm.hardware.bridges.is_empty() {
             true => format!("it has no card there; to add one: waifuctl set {} --bridge BRIDGE", vm.name),
@@ -112,4 +116,16 @@ pub(crate) async fn ip(context: &Context, args: &IpArgs) -> Result<(), Failure> 
             .hint(&format!("on its bridges:  {}", lan.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")));
     }
     context.out.word(&Address { name: &vm.name, ip }, &ip.to_string())
+}
+
+/// The address that the VM has, or will get.
+async fn ipv6(context: &Context, vm: &Vm) -> Result<std::net::Ipv6Addr, Failure> {
+    if let Some(taken) = vm.status.ipv6 {
+        return Ok(taken);
+    }
+    let Some(prefix) = context.value(context.client.net().await?).ipv6 else {
+        return Err(Failure::ended(Exit::NotFound, "IPv6 is switched off", "waifuctl net ipv6 on"));
+    };
+    context.hint(&format!("the guest of {} has not taken this address yet", vm.name));
+    Ok(waifud_model::ipv6::Prefix::from(prefix).address(vm.ip))
 }

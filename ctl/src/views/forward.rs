@@ -1,10 +1,13 @@
 //! Forwards as table rows, and the places at which they are open.
 
 use crate::output::{Cell, Column, Row, Style, Tone};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use std::collections::BTreeSet;
 use waifud_api::forward::{Forward, ForwardAddress, ForwardCreate};
-use waifud_model::{firewall::spelled, forward::Protocol};
+use waifud_model::{
+    firewall::spelled,
+    forward::{Protocol, before_port, clients},
+};
 
 impl Row for Forward {
     const COLUMNS: &'static [Column] = &[
@@ -62,9 +65,9 @@ pub(crate) fn requested_target(request: &ForwardCreate) -> String {
 }
 
 /// Whether a forward admits a client that the networks of its predecessor have kept out.
-pub(crate) fn is_wider(new: &ForwardCreate, old: &BTreeSet<Ipv4Net>) -> bool {
-    let is_new = |network: &Ipv4Net| !old.iter().any(|known| known.contains(network));
-    !old.is_empty() && (new.from.is_empty() || new.from.iter().any(is_new))
+pub(crate) fn is_wider(new: &ForwardCreate, old: &BTreeSet<IpNet>) -> bool {
+    let is_new = |network: IpNet| !clients(new.at, old).any(|known| known.contains(&network));
+    !old.is_empty() && (new.from.is_empty() || clients(new.at, &new.from).any(is_new))
 }
 
 /// What follows the target in the `net forward add` that makes it.
@@ -79,8 +82,9 @@ pub(crate) fn places(forward: &Forward) -> impl Iterator<Item = String> {
     let from = Vec::from_iter(forward.from.iter().map(ToString::to_string)).join(", ");
     let from = if from.is_empty() { from } else { format!(", from {from}") };
     forward.addresses.iter().map(move |ForwardAddress { address, node }| {
+        let (alone, address) = (address, before_port(*address));
         let place = match forward.ports {
-            None => format!("{address}, all ports"),
+            None => format!("{alone}, all ports"),
             Some(ports) if ports.protocol == Protocol::Udp => format!("{address}:{}/udp", ports.outer),
             Some(ports) => {
                 let scheme = match (ports.inner.first, ports.inner.last) {

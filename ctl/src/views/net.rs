@@ -70,7 +70,8 @@ pub(crate) fn summary(net: &Net) -> String {
         Some(subnet) => format!("peers in {subnet}"),
         None => "no subnet for peers".to_owned(),
     };
-    format!("VMs are in {}, {peers}; DNS domain: {}", net.cidr, net.domain)
+    let ipv6 = net.ipv6.map(|prefix| format!(" and {prefix}")).unwrap_or_default();
+    format!("VMs are in {}{ipv6}, {peers}; DNS domain: {}", net.cidr, net.domain)
 }
 
 #[cfg(test)]

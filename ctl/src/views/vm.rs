@@ -218,6 +218,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("readiness", vm.status.protection.as_ref().map(|of| replica::protection(of, style)))
         .with_some("cut off", vm.status.protection.as_ref().and_then(|of| of.silenced.as_ref()))
         .with("ip", address(vm))
+        .with_some("ipv6", vm.status.ipv6)
         .with_each("on bridges", &vm.status.lan_addresses)
         .with_some("cloud-init", vm.status.cloud_init_done.then_some("done, as reported by its guest"))
         .with_some("agent", vm.status.agent.as_ref().map(agent))

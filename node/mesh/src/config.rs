@@ -5,7 +5,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 
 use crate::error::MeshError;
 use crate::key::{PrivateKey, PublicKey};
@@ -14,8 +14,8 @@ use crate::key::{PrivateKey, PublicKey};
 pub const METADATA_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
 /// The network that the metadata peer answers for: only that address.
-pub(crate) fn metadata_network() -> Ipv4Net {
-    Ipv4Net::from(METADATA_ADDRESS)
+pub(crate) fn metadata_network() -> IpNet {
+    Ipv4Net::from(METADATA_ADDRESS).into()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct PeerConfig {
     /// connection.
     pub endpoint: Option<SocketAddr>,
     /// The networks behind the peer: packets for them go to it, and it may only send from them.
-    pub allowed_ips: Vec<Ipv4Net>,
+    pub allowed_ips: Vec<IpNet>,
     /// The interval of keep-alive packets, in seconds. They keep a NAT open, and find a peer again that was
     /// unreachable.
     pub keepalive: Option<u16>,

@@ -1,8 +1,8 @@
-//! Reads the fields of IPv4 headers and WireGuard messages that determine where a packet goes.
+//! Reads the fields of IP headers and WireGuard messages that determine where a packet goes.
 //!
 //! All lengths are checked before they are used.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 /// WireGuard's message types (whitepaper, section 5.4), as the first byte on the wire.
 pub(crate) const HANDSHAKE_INITIATION: u8 = 1;
@@ -16,22 +16,27 @@ pub(crate) const DATA_OVERHEAD: usize = 32;
 /// The longest message that is not data. Message buffers are at least this large.
 pub(crate) const LONGEST_HANDSHAKE: usize = 148;
 
-const IPV4_HEADER: usize = 20;
-
-pub(crate) fn source(packet: &[u8]) -> Option<Ipv4Addr> {
-    address(packet, 12)
+pub(crate) fn source(packet: &[u8]) -> Option<IpAddr> {
+    addresses(packet).map(|(source, _)| source)
 }
 
-pub(crate) fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
-    address(packet, 16)
+pub(crate) fn destination(packet: &[u8]) -> Option<IpAddr> {
+    addresses(packet).map(|(_, destination)| destination)
 }
 
-fn address(packet: &[u8], at: usize) -> Option<Ipv4Addr> {
-    if packet.len() < IPV4_HEADER || packet[0] >> 4 != 4 {
-        return None;
+fn addresses(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
+    fn pair<const N: usize>(bytes: &[u8]) -> Option<(IpAddr, IpAddr)>
+    where
+        IpAddr: From<[u8; N]>,
+    {
+        let (source, rest) = bytes.split_first_chunk::<N>()?;
+        Some(((*source).into(), (*rest.first_chunk::<N>()?).into()))
     }
-    let bytes: [u8; 4] = packet.get(at..at + 4)?.try_into().ok()?;
-    Some(Ipv4Addr::from(bytes))
+    match packet.first()? >> 4 {
+        4 => pair::<4>(packet.get(12..)?),
+        6 => pair::<16>(packet.get(8..)?),
+        _ => None,
+    }
 }
 
 /// The receiver's index in a response, a cookie reply or a data message; initiations have none.
@@ -51,16 +56,18 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn addresses_are_read_from_ipv4_headers() {
+    fn addresses_are_read_from_ip_headers() {
         let mut packet = [0u8; 20];
         packet[0] = 0x45;
         packet[12..16].copy_from_slice(&[10, 77, 1, 2]);
         packet[16..20].copy_from_slice(&[169, 254, 169, 254]);
-        assert_eq!(source(&packet), Some(Ipv4Addr::new(10, 77, 1, 2)));
-        assert_eq!(destination(&packet), Some(Ipv4Addr::new(169, 254, 169, 254)));
+        assert_eq!(source(&packet), Some([10, 77, 1, 2].into()));
+        assert_eq!(destination(&packet), Some([169, 254, 169, 254].into()));
         assert_eq!(destination(&packet[..19]), None);
         packet[0] = 0x65;
         assert_eq!(source(&packet), None);
+        let packet = [&[0x60; 8][..], &[1; 16], &[2; 16]].concat();
+        assert_eq!((source(&packet), destination(&packet)), (Some([1_u8; 16].into()), Some([2_u8; 16].into())));
     }
 
     #[test]

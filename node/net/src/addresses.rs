@@ -21,7 +21,7 @@ use waifud_model::{network, vm::Mac};
 /// here, no guest would be in that range if the bridge is the older interface, as after a boot.
 pub async fn reach_by(interface: &str, subnet: Ipv4Net) -> Result<(), NetworkError> {
     let address = network::gateway(subnet);
-    let failed = |source| NetworkError::Address { address, interface: interface.to_owned(), source };
+    let failed = |source| NetworkError::Address { address: address.into(), interface: interface.to_owned(), source };
     let index = index(interface).map_err(failed)?;
     let netlink = Netlink::open().map_err(failed)?;
     let mut add = netlink.address().add(index, address.into(), subnet.prefix_len()).replace();
@@ -43,7 +43,7 @@ pub async fn reach_by(interface: &str, subnet: Ipv4Net) -> Result<(), NetworkErr
 /// Brings up the link of `interface`, and adds the gateway's address of `subnet`.
 pub(super) async fn set_up(interface: &str, subnet: Ipv4Net) -> Result<(), NetworkError> {
     let address = network::gateway(subnet);
-    let failed = |source| NetworkError::Address { address, interface: interface.to_owned(), source };
+    let failed = |source| NetworkError::Address { address: address.into(), interface: interface.to_owned(), source };
     let index = index(interface).map_err(failed)?;
     let netlink = Netlink::open().map_err(failed)?;
     netlink.link().set(LinkUnspec::new_with_index(index).up().build()).execute().await.map_err(failed)?;
@@ -85,6 +85,24 @@ pub(super) async fn connect(bridge: &str, interfaces: &[String]) -> Result<(), N
         netlink.link().set(change).execute().await.map_err(failed)?;
     }
     Ok(())
+}
+
+/// All addresses of this host, each with the name of its interface.
+pub(super) fn on_interfaces() -> std::io::Result<impl Iterator<Item = (String, IpAddr)>> {
+    Ok(nix::ifaddrs::getifaddrs()?.filter_map(|found| {
+        let address = found.address?;
+        let ip =
+            address.as_sockaddr_in().map(|v4| v4.ip().into()).or(address.as_sockaddr_in6().map(|v6| v6.ip().into()));
+        Some((found.interface_name, ip?))
+    }))
+}
+
+/// Whether an address can be reached from beyond its link.
+pub(super) const fn is_routed(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
+    }
 }
 
 pub(super) fn index(interface: &str) -> Result<u32, rtnetlink::Error> {

@@ -30,19 +30,23 @@ const INTERFACES: &str = "/sys/class/net";
 const ROUTES: &str = "/proc/net/route";
 const ANYWHERE: &str = "00000000";
 
-/// The missing rules, as arguments of iptables that add them. Empty if Docker does not use iptables here.
-pub(super) async fn missing(firewall: &Firewall) -> Result<Vec<String>, NetworkError> {
-    let filter = nftables::rules(Family::Ipv4, "filter").map_err(|source| NetworkError::Unreadable { source })?;
-    if !filter.iter().flat_map(|rule| &rule.jumps).any(|chain| chain == CHAIN) {
-        return Ok(Vec::new());
+/// The missing rules, as programs and their arguments that add them. Empty if Docker does not use iptables here.
+pub(super) async fn missing(firewall: &Firewall) -> Result<Vec<(&'static str, String)>, NetworkError> {
+    let ipv6 = firewall.closed.borrow().ipv6.map(|_| (Family::Ipv6, "ip6tables"));
+    let mut steps = Vec::new();
+    for (family, program) in [(Family::Ipv4, "iptables")].into_iter().chain(ipv6) {
+        if nftables::rules_in(&[family], "filter")?.iter().flat_map(|rule| &rule.jumps).any(|chain| chain == CHAIN) {
+            let listing = iptables(program, &format!("-S {CHAIN}")).await?;
+            steps.extend(plan(&listing, &wanted(firewall)?).into_iter().map(|step| (program, step)));
+        }
     }
-    Ok(plan(&iptables(&format!("-S {CHAIN}")).await?, &wanted(firewall)?))
+    Ok(steps)
 }
 
 /// Adds the missing rules.
 pub(super) async fn allow(firewall: &Firewall) -> Result<(), NetworkError> {
-    for step in missing(firewall).await? {
-        iptables(&step).await?;
+    for (program, step) in missing(firewall).await? {
+        iptables(program, &step).await?;
     }
     Ok(())
 }
@@ -98,9 +102,9 @@ fn plan(listing: &str, wanted: &[String]) -> Vec<String> {
 }
 
 /// Runs the `iptables` that Docker uses too, and returns its output.
-async fn iptables(arguments: &str) -> Result<String, NetworkError> {
+async fn iptables(program: &str, arguments: &str) -> Result<String, NetworkError> {
     let failed = |message: String| NetworkError::Docker { message };
-    let run = Command::new("iptables")
+    let run = Command::new(program)
         .args(WAIT_FOR_LOCK)
         .args(arguments.split(' '))
         .stdin(Stdio::null())

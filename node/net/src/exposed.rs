@@ -1,9 +1,17 @@
 //! Reads what decides which addresses are closed to guests: this machine's own addresses, and its guests' open connections.
 
-use crate::nftables::{Family, announced, ask, attribute};
-use nix::libc::{IPPROTO_TCP, IPPROTO_UDP, RTM_DELADDR, RTM_NEWADDR, RTNLGRP_IPV4_IFADDR};
+use crate::{
+    addresses::{is_routed, on_interfaces},
+    nftables::{Family, announced, ask, attribute},
+};
+use nix::libc::{IPPROTO_TCP, IPPROTO_UDP, RTM_DELADDR, RTM_NEWADDR, RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV6_IFADDR};
 use rtnetlink::{packet_core::NLM_F_DUMP, sys::protocols::NETLINK_ROUTE};
-use std::{collections::BTreeSet, io, net::Ipv4Addr, time::Instant};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, Ipv4Addr},
+    time::Instant,
+};
 use tokio::sync::watch;
 use waifud_model::{firewall::Knock, forward::Protocol};
 
@@ -18,14 +26,13 @@ const FORWARDED: u32 = 1 << 5;
 const TCP_ESTABLISHED: u8 = 3;
 
 /// Those of all interfaces: Linux answers for each at any other one, even if it has no link.
-pub fn own_addresses() -> io::Result<BTreeSet<Ipv4Addr>> {
-    let all = nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
-    Ok(all.filter(|ip| !ip.is_loopback() && !ip.is_link_local()).collect())
+pub fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
+    Ok(on_interfaces()?.map(|(_, ip)| ip).filter(|ip| is_routed(*ip)).collect())
 }
 
 /// When an address was last added or removed.
 pub fn address_changes() -> watch::Receiver<Instant> {
-    announced(NETLINK_ROUTE, RTNLGRP_IPV4_IFADDR, &[RTM_NEWADDR, RTM_DELADDR])
+    announced(NETLINK_ROUTE, &[RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV6_IFADDR], &[RTM_NEWADDR, RTM_DELADDR])
 }
 
 /// The source, destination and port of each open connection, except those through a forward. It blocks.

@@ -10,6 +10,8 @@ use virt::{connect::Connect, error::ErrorNumber};
 /// such packets first, with a priority before all rules of `clean-traffic`, which accept. Clients accept answers from
 /// any port, so packets to the clients' port are dropped too. The UUID is fixed, because libvirt accepts no second
 /// filter of the same name.
+///
+/// IPv6 passes after the check of the MAC address, which has the priority -800. The firewall's table for bridges judges it.
 const XML: &str = r#"<filter name="waifud-guest" chain="root">
   <uuid>0f1d2b6e-6f0c-4c57-9d35-7a1f0c6b9e42</uuid>
   <rule action="drop" direction="out" priority="-900">
@@ -17,6 +19,9 @@ const XML: &str = r#"<filter name="waifud-guest" chain="root">
   </rule>
   <rule action="drop" direction="out" priority="-900">
     <ip protocol="udp" dstportstart="68"/>
+  </rule>
+  <rule action="accept" direction="inout" priority="-600">
+    <mac protocolid="ipv6"/>
   </rule>
   <filterref filter="clean-traffic"/>
 </filter>

@@ -9,6 +9,7 @@
 //!   guest ──> NFS and Ceph ports  of the servers of pools and targets: refused. An exception opens them, also on a node
 //!   guest ──> closed networks     answers; else refused
 //!   guest ──> the tailnet         the same, unless it is in no_masquerade: there, the host's address is its identity
+//!   guest ──> near, by IPv6       while any network is closed: only those that are opened; else refused
 //!   guest ──> anywhere else       yes; under the host's address if the destination has no route back
 //!   anywhere ──> guest            answers; guests of other nodes and laptops, through the mesh; networks in
 //!                                 no_masquerade; the tailnet; connections that the table of the forwards has marked
@@ -32,6 +33,12 @@
 //! `between_guests` keeps a guest's broadcasts from returning to it where [forwards](super::forwards) need a port to reflect frames.
 //! nft cannot compare two interfaces, so it looks the pair up in a set.
 //!
+//! IPv6 takes the same chains. The outside reaches it only through forwards, and it always leaves under the host's address. Its frames
+//! never pass from port to port, so guests cannot advertise routes to each other or meet by link-local addresses. One whose source is
+//! not link-local needs a mark of the table of the [rules](super::rules), which knows each card's address; without that table, none
+//! passes. A guest may answer the host's kernel only for link-local addresses, so it cannot claim another guest's. If the host has no
+//! route, TCP gets a reset: the kernel's own errors are limited to one in a second.
+//!
 //! Services that others offer in 169.254.0.0/16 (the metadata service of the cloud that this host runs in, with its
 //! credentials) are reachable only from the host.
 //!
@@ -46,16 +53,25 @@ use super::{
     forwards::MARK,
     layout::{Access, MESH, METADATA, NetworkLayout},
     mesh::alias,
+    nftables::text::{NEIGHBOURS, Words, ranges, set},
     routes::TAILSCALE,
+    rules::OWN_SOURCE,
 };
 use askama::Template;
-use ipnet::Ipv4Net;
-use std::{future, net::Ipv4Addr, process::Stdio, time::Duration};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use std::{
+    future,
+    net::{IpAddr, Ipv4Addr},
+    process::Stdio,
+    time::Duration,
+};
 use tokio::{io::AsyncWriteExt, process::Command, sync::watch};
 use waifud_model::{
     firewall::Closed,
     hardware::{BRIDGES_MAX, bridge_mac},
+    ipv6::{self, Family, TAILNET},
     network,
+    vm::Mac,
 };
 
 pub(super) const TABLE: &str = "waifud";
@@ -71,206 +87,7 @@ const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 1
 
 /// The first lines create each table if necessary, so that it can be deleted; the kernel applies everything at once.
 #[derive(Debug, Template)]
-#[template(
-    ext = "txt",
-    source = r#"table inet waifud
-delete table inet waifud
-table bridge waifud
-delete table bridge waifud
-table inet waifud {
-	set direct {
-		type ipv4_addr
-		flags interval
-		auto-merge
-		elements = { {% for net in direct %}{% if !loop.first %}, {% endif %}{{ net }}{% endfor %} }
-	}
-{%- if !friends.is_empty() %}
-	set friends {
-		type ipv4_addr
-		flags interval
-		auto-merge
-		elements = { {% for net in friends %}{% if !loop.first %}, {% endif %}{{ net }}{% endfor %} }
-	}
-{%- endif %}
-	set nodes {
-		type ipv4_addr
-{%- if !nodes.is_empty() %}
-		elements = { {% for node in nodes %}{% if !loop.first %}, {% endif %}{{ node }}{% endfor %} }
-{%- endif %}
-	}
-{%- if !closed.is_empty() %}
-	set closed {
-		type ipv4_addr
-		flags interval
-		auto-merge
-		elements = { {% for net in closed %}{% if !loop.first %}, {% endif %}{{ net }}{% endfor %} }
-	}
-{%- endif %}
-{{ storage }}
-	chain prerouting {
-		type filter hook prerouting priority dstnat - 5; policy accept;
-		iifname "{{ bridge }}" fib daddr type local ct mark & {{ self::MARK }} == 0 jump guest_to_host
-	}
-{%- if let Some(laptops) = laptops %}
-	chain passed_on {
-		type filter hook prerouting priority raw; policy accept;
-		iifname "{{ mesh }}" ip saddr {{ laptops }} ip daddr {{ cluster }} ip daddr != {{ laptops }} fib daddr oifname "{{ mesh }}" ct zone set {{ self::ZONE }}
-		iifname "{{ mesh }}" ip daddr {{ own_aliases }} ct zone set {{ self::ZONE }}
-	}
-	chain to_laptop {
-		type nat hook prerouting priority dstnat; policy accept;
-		iifname "{{ mesh }}" ip daddr {{ own_aliases }} dnat ip to ip daddr & {{ subnet.hostmask() }} | {{ laptops.network() }}
-		iifname "{{ bridge }}" ip daddr {{ laptops }} tcp flags & syn == 0 goto after_a_move
-	}
-	chain after_a_move {
-{%- for (other, aliases) in other_aliases %}
-		ip saddr {{ other }} dnat ip to ip daddr & {{ subnet.hostmask() }} | {{ aliases.network() }}
-{%- endfor %}
-	}
-{%- endif %}
-	chain any_gateway {
-		type nat hook prerouting priority dstnat; policy accept;
-		iifname "{{ bridge }}" ip daddr {{ cluster }} ip daddr & {{ subnet.hostmask() }} == 0.0.0.1 meta l4proto { tcp, udp } th dport { 53, 67 } dnat ip to {{ gateway }}
-	}
-	chain output {
-		type filter hook output priority filter - 5; policy accept;
-		oifname { "{{ bridge }}", "{{ mesh }}" } icmp type redirect drop
-	}
-	chain input {
-		type filter hook input priority filter - 5; policy accept;
-		iifname "{{ bridge }}" jump guest_to_host
-		iifname "{{ mesh }}" jump mesh_to_host
-	}
-	chain guest_to_host {
-		ct state established,related accept
-		udp sport 68 udp dport 67 accept
-		meta nfproto != ipv4 drop
-		ip saddr != {{ cluster }} drop
-		ip daddr {{ gateway }} udp dport 53 accept
-		ip daddr {{ gateway }} tcp dport 53 accept
-		ip daddr {{ gateway }} ct status dnat meta l4proto { tcp, udp } th dport {{ names }} accept
-		ip protocol icmp accept
-		jump to_storage
-		reject with icmpx admin-prohibited
-	}
-	chain mesh_to_host {
-		ct state established,related accept
-		meta nfproto != ipv4 drop
-		ip saddr != {{ cluster }} drop
-		ip daddr {{ gateway }} udp dport 53 accept
-		ip daddr {{ gateway }} tcp dport 53 accept
-		ip protocol icmp accept
-		reject with icmpx admin-prohibited
-	}
-	chain clamp {
-		type filter hook forward priority mangle; policy accept;
-		oifname "{{ mesh }}" tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
-		iifname "{{ mesh }}" tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
-	}
-	chain forward {
-		type filter hook forward priority filter - 5; policy accept;
-		iifname "{{ bridge }}" goto guest_to_world
-		oifname "{{ bridge }}" goto world_to_guest
-		iifname "{{ mesh }}" goto mesh_to_world
-		oifname "{{ mesh }}" goto world_to_mesh
-	}
-	chain guest_to_world {
-		meta nfproto != ipv4 drop
-		ip saddr != {{ cluster }} drop
-		ip daddr {{ link_local }} goto guest_to_metadata
-		ct direction reply accept
-		oifname { "{{ bridge }}", "{{ mesh }}" } accept
-		jump to_storage
-		ip daddr @nodes ip protocol != icmp reject with icmpx admin-prohibited
-		oifname "{{ self::TAILSCALE }}" ip daddr {{ network::TAILNET }} ip daddr != @direct ip daddr != @nodes reject with icmpx admin-prohibited
-{%- if !closed.is_empty() %}
-		ip daddr @closed reject with icmpx admin-prohibited
-{%- endif %}
-		accept
-	}
-	chain guest_to_metadata {
-		oifname "{{ mesh }}" ip daddr {{ metadata }} tcp dport 80 accept
-		reject with icmpx admin-prohibited
-	}
-	chain world_to_guest {
-		ct state established,related accept
-		ct mark & {{ self::MARK }} != 0 accept
-		iifname "{{ mesh }}" ip saddr { {{ cluster }}, {{ aliases }} } accept
-		goto from_outside
-	}
-	chain from_outside {
-{%- if !friends.is_empty() %}
-		ip saddr @friends accept
-{%- endif %}
-{%- if tailscale %}
-		iifname "{{ self::TAILSCALE }}" accept
-{%- endif %}
-		reject with icmpx admin-prohibited
-	}
-	chain mesh_to_world {
-		ct state established,related accept
-		oifname "{{ mesh }}" ip saddr {{ cluster }} ip daddr {{ cluster }} accept
-		reject with icmpx admin-prohibited
-	}
-	chain world_to_mesh {
-		ct state established,related accept
-		ct mark & {{ self::MARK }} != 0 accept
-		ip daddr {{ subnet }} goto from_outside
-		reject with icmpx admin-prohibited
-	}
-	chain postrouting {
-		type nat hook postrouting priority srcnat; policy accept;
-		ip saddr {{ subnet }} ip daddr != @direct oifname != { "{{ bridge }}", "{{ mesh }}" } masquerade
-		iifname "{{ bridge }}" ip saddr != {{ subnet }} oifname != { "{{ bridge }}", "{{ mesh }}" } masquerade
-		oifname "{{ mesh }}" ip saddr != {{ cluster }} snat ip to {{ gateway }}
-{%- if let Some(laptops) = laptops %}
-		ct zone {{ self::ZONE }} ip saddr {{ laptops }} snat ip to ip saddr & {{ subnet.hostmask() }} | {{ own_aliases.network() }}
-		oifname "{{ bridge }}" ip saddr {{ aliases }} snat ip to ip saddr & {{ subnet.hostmask() }} | {{ laptops.network() }}
-		oifname "{{ mesh }}" ip saddr {{ laptops }} snat ip to {{ gateway }}
-{%- endif %}
-	}
-}
-table bridge waifud {
-	set same_port {
-		type iface_index . iface_index
-		flags dynamic,timeout
-		timeout 60s
-	}
-	chain between_guests {
-		type filter hook forward priority filter; policy accept;
-		iifname "vnet*" ether saddr 52:54:01:00:00:00-52:54:ff:ff:ff:ff arp saddr ip {{ cluster }} drop
-		iifname "vnet*" ether saddr 52:54:01:00:00:00-52:54:ff:ff:ff:ff meta pkttype { broadcast, multicast } update @same_port { iif . iif } iif . oif @same_port drop
-	}
-	set cards {
-		type ether_addr
-		flags interval
-		elements = { {% for card in cards %}{% if !loop.first %}, {% endif %}{{ card }}{% endfor %} }
-	}
-	chain prerouting {
-		type filter hook prerouting priority filter; policy accept;
-		iifname "vnet*" ether saddr 52:54:01:00:00:00-52:54:ff:ff:ff:ff meta pkttype != host ip saddr { 0.0.0.0, {{ cluster }} } ip daddr != 224.0.0.0/4 ip daddr & {{ subnet.hostmask() }} != {{ subnet.hostmask() }} drop
-		iifname "vnet*" ether saddr @cards goto guest_to_lan
-		iifname "{{ crate::CARD_TAP }}*" goto guest_to_lan
-	}
-{%- for family in [4, 6] %}
-	set senders{{ family }} {
-		type ether_addr . ipv{{ family }}_addr
-		size 16384
-		flags dynamic,timeout
-		timeout {{ super::senders::KEPT_S }}s
-	}
-{%- endfor %}
-	chain guest_to_lan {
-		arp saddr ip != 0.0.0.0 update @senders4 { ether saddr . arp saddr ip }
-		icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 saddr != { ::, fe80::/10 } update @senders6 { ether saddr . ip6 saddr }
-{%- if !guest_routers %}
-		udp dport { 68, 546 } drop
-		icmpv6 type nd-router-advert drop
-{%- endif %}
-	}
-}
-"#
-)]
+#[template(path = "firewall.nft", escape = "none")]
 struct Ruleset<'a> {
     bridge: &'a str,
     mesh: &'static str,
@@ -286,21 +103,30 @@ struct Ruleset<'a> {
     names: u16,
     metadata: Ipv4Addr,
     link_local: Ipv4Net,
-    /// Networks that guests reach from their own address, without masquerading.
-    direct: Vec<Ipv4Net>,
-    /// Networks that may open connections to guests.
-    friends: &'a [Ipv4Net],
-    nodes: Vec<Ipv4Addr>,
+    sides: Vec<Side>,
+    ipv6: Option<Ipv6>,
+    /// The texts of the sets for routed packets, of the part for storage servers, and of the sets for bridges.
+    sets: String,
     storage: String,
-    /// Networks that guests must not reach.
-    closed: Vec<Ipv4Net>,
+    cards: String,
     /// Whether machines in the tailnet may open connections to guests.
     tailscale: bool,
-    /// The MAC addresses of guests' cards on bridges of the host, as ranges. libvirt's filter makes sure that a guest
-    /// uses no other.
-    cards: Vec<String>,
-    /// Whether they may be DHCP servers and IPv6 routers there.
+    /// Whether guests may be DHCP servers and IPv6 routers on bridges of the host.
     guest_routers: bool,
+}
+
+/// The cluster's addresses in one family.
+#[derive(Debug)]
+struct Side {
+    words: Words,
+    cluster: IpNet,
+    gateway: IpAddr,
+}
+
+#[derive(Debug)]
+struct Ipv6 {
+    whole: Ipv6Net,
+    closes_near: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -329,11 +155,15 @@ impl Firewall {
 
 /// The ruleset as one transaction for `nft -f`.
 pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, closed: &Closed) -> String {
-    let nodes = &closed.nodes;
-    // Masquerading does not help for multicast and broadcast.
-    let groups = [Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4), Ipv4Net::from(Ipv4Addr::BROADCAST)];
-    let direct = [layout.cluster].into_iter().chain(layout.no_masquerade.iter().copied()).chain(groups);
-    let gateways = nodes.iter().filter(|ip| layout.cluster.contains(*ip) && **ip != layout.gateway());
+    let side = |family: Family| Side {
+        words: Words::of(family),
+        cluster: family.network(layout.cluster.trunc()),
+        gateway: family.address(layout.gateway()),
+    };
+    let gateways = closed.nodes.iter().filter_map(|ip| match ip {
+        IpAddr::V4(ip) if layout.cluster.contains(ip) && *ip != layout.gateway() => Some(ip),
+        _ => None,
+    });
     let others = gateways.map(|ip| network::subnet_of(*ip, layout.subnet.prefix_len()));
     let ruleset = Ruleset {
         bridge: &layout.bridge,
@@ -348,23 +178,46 @@ pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, closed: &Closed) 
         names: layout.names.port(),
         metadata: METADATA,
         link_local: LINK_LOCAL,
-        direct: direct.map(|net| net.trunc()).collect(),
-        friends: &layout.no_masquerade,
-        nodes: nodes.iter().copied().collect(),
-        storage: storage::render(closed, !access.closed.is_empty()),
-        closed: access.closed.iter().map(Ipv4Net::trunc).collect(),
+        sides: Family::all(closed.ipv6).map(side).collect(),
+        ipv6: closed.ipv6.map(|prefix| Ipv6 { whole: prefix.whole(), closes_near: !access.closed.is_empty() }),
+        sets: sets(layout, access, closed),
+        storage: storage::render(closed),
         tailscale: access.tailscale,
-        cards: card_ranges(),
+        cards: cards(),
         guest_routers: access.guest_routers,
     };
     // Rendering into memory cannot fail.
     ruleset.render().unwrap_or_default()
 }
 
-/// The MAC addresses that [`bridge_mac`] can return, as one range for each card of a VM.
-fn card_ranges() -> Vec<String> {
+fn sets(layout: &NetworkLayout, access: &Access, closed: &Closed) -> String {
+    // Masquerading does not help for multicast and broadcast.
+    let groups = [Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4), Ipv4Net::from(Ipv4Addr::BROADCAST)];
+    let friends = layout.no_masquerade.iter().map(Ipv4Net::trunc);
+    // Guests reach these from their own addresses. Friends may also open connections to guests.
+    let direct = [layout.cluster.trunc()].into_iter().chain(friends.clone()).chain(groups);
+    let mut sets = ranges("direct", Words::V4.kind, direct) + &ranges("friends", Words::V4.kind, friends);
+    for family in Family::all(closed.ipv6) {
+        let Words { ip, kind, .. } = Words::of(family);
+        sets += &set(&format!("{ip}_nodes"), kind, closed.nodes.iter().filter(|node| family.has(**node)));
+        let networks = access.closed.iter().filter(|network| family.has(network.addr()));
+        sets += &ranges(&format!("{ip}_closed"), kind, networks.map(IpNet::trunc));
+    }
+    if closed.ipv6.is_some() {
+        sets += &ranges("near", Words::V6.kind, ipv6::near(closed.nodes.iter().copied()));
+        sets += &ranges("open", Words::V6.kind, access.open_ipv6.iter().map(Ipv6Net::trunc));
+    }
+    sets
+}
+
+/// The sets of all MAC addresses that guests can have in the cluster's network, and on bridges of the host. libvirt's filter makes
+/// sure that a guest uses no other.
+fn cards() -> String {
+    let guests = network::PRIVATE.map(|all| format!("{}-{}", Mac::of(all.network()), Mac::of(all.broadcast())));
     let cards = (0_u8..).take(BRIDGES_MAX);
-    cards.map(|n| format!("{}-{}", bridge_mac(Ipv4Addr::UNSPECIFIED, n), bridge_mac(Ipv4Addr::BROADCAST, n))).collect()
+    let cards =
+        cards.map(|n| format!("{}-{}", bridge_mac(Ipv4Addr::UNSPECIFIED, n), bridge_mac(Ipv4Addr::BROADCAST, n)));
+    set("guests", "ether_addr; flags interval", guests) + &set("cards", "ether_addr; flags interval", cards)
 }
 
 /// Removes both tables. After that, only the host's other rules limit the guests.

@@ -1,7 +1,7 @@
 //! The settings of a node's guest network, derived from the node's subnet, the cluster's address range and the
 //! configuration. The libvirt network and the firewall are rendered from these plain values.
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::{Ipv4Addr, SocketAddr};
 pub use waifud_cloudinit::instance::DOMAIN;
 pub use waifud_mesh::METADATA_ADDRESS as METADATA;
@@ -39,7 +39,9 @@ pub struct NetworkLayout {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Access {
     /// Networks that guests must not reach.
-    pub closed: Vec<Ipv4Net>,
+    pub closed: Vec<IpNet>,
+    /// While any are closed, these are the only private or nearby networks of IPv6 that guests reach.
+    pub open_ipv6: Vec<Ipv6Net>,
     /// True if machines that come through this host's tailscaled may open connections to guests. tailscaled has already
     /// applied the tailnet's own rules to them.
     pub tailscale: bool,

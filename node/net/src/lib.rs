@@ -11,7 +11,8 @@
 //!                  metadata service ◄── userspace TCP ◄── PacketLink ◄── peer "metadata", in this process ◄┘
 //! ```
 //!
-//! The bridge routes between its guests, with one MAC address on all nodes, so an address works on any node (`router.rs`).
+//! The bridge routes between its guests, with one MAC address on all nodes, so an address works on any node (`router.rs`). With
+//! IPv6, each guest has a second address that follows from its first, and all filters are written for both families (`ipv6/`).
 //!
 //! Nothing on a host listens on 169.254.169.254, and a host that has this address itself keeps it: the rule applies only to
 //! packets from the bridge. The metadata service identifies a guest by the remote address of its socket. Three checks make that
@@ -33,10 +34,12 @@ pub mod fake;
 mod filter;
 mod firewall;
 pub mod forwards;
+pub mod ipv6;
 mod layout;
 pub mod lease;
 mod leases;
 mod libvirt;
+mod link;
 mod mesh;
 mod missing;
 pub mod names;
@@ -68,8 +71,14 @@ pub use tailscale::{Advertised, SOCKET as TAILSCALE_SOCKET, Tailscale, Tailscale
 
 use async_trait::async_trait;
 use ipnet::Ipv4Net;
-use std::{fmt::Debug, io, net::Ipv4Addr, path::PathBuf, time::Duration};
-use waifud_model::{ids::VmId, observed::SeenBy, time::Timestamp, vm::Mac};
+use std::{
+    fmt::Debug,
+    io,
+    net::{IpAddr, Ipv4Addr},
+    path::PathBuf,
+    time::Duration,
+};
+use waifud_model::{ids::VmId, ipv6::MTU_MIN, observed::SeenBy, time::Timestamp, vm::Mac};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reservation {
@@ -172,7 +181,7 @@ pub enum NetworkError {
     #[error("could not read the kernel's routes")]
     Routes { source: rtnetlink::Error },
     #[error("could not add the address {address} to {interface}")]
-    Address { address: Ipv4Addr, interface: String, source: rtnetlink::Error },
+    Address { address: IpAddr, interface: String, source: rtnetlink::Error },
     #[error("could not connect guests to the bridge {bridge}")]
     Bridge { bridge: String, source: rtnetlink::Error },
     /// libvirt has written its packet filters, but they are not in nftables.
@@ -186,6 +195,10 @@ pub enum NetworkError {
     Neighbours { source: rtnetlink::Error },
     #[error("could not enable IP forwarding ({path})", path = path.display())]
     Forwarding { path: PathBuf, source: io::Error },
+    #[error("IPv6 needs an MTU of at least {MTU_MIN}, but [network] mtu is {0}")]
+    MtuForIpv6(u32),
+    #[error("could not set {}; is IPv6 disabled in this host's kernel?", path.display())]
+    Ipv6Setting { path: PathBuf, source: io::Error },
     #[error("iptables failed: {message}")]
     Docker { message: String },
     #[error("the guest does not run, because its firewall rules could not be put in force")]

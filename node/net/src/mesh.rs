@@ -3,13 +3,19 @@
 //! Every node is a peer of every other node, and every laptop is a peer of every node. A node's peers may use the
 //! addresses of its subnet, and those of guests that run on it with an address from another node's subnet.
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
 };
 use waifud_mesh::{PeerConfig, PublicKey, host::Routing};
-use waifud_model::{ids::NodeId, mesh::NetPeer, network, node::Node};
+use waifud_model::{
+    ids::NodeId,
+    ipv6::{Family, Prefix},
+    mesh::NetPeer,
+    network,
+    node::Node,
+};
 
 /// The keep-alive interval to a silent node, in seconds. Routers forget a UDP connection after 30 seconds at the
 /// earliest, and the packets let others find a node that moved before its guests send anything.
@@ -30,6 +36,7 @@ pub struct Members {
     pub peers: Vec<NetPeer>,
     /// For each node, the addresses of its guests that are not of its subnet.
     pub foreign: BTreeMap<NodeId, Vec<Ipv4Addr>>,
+    pub ipv6: Option<Prefix>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,8 +57,7 @@ impl Members {
         let others = self.nodes.iter().filter(|node| node.id != own.node);
         let nodes = others.filter_map(|node| {
             let end = node.mesh?;
-            let mut allowed_ips = vec![node.subnet];
-            allowed_ips.extend(self.besides_subnet(node));
+            let allowed_ips = self.in_both(node.subnet).chain(self.besides_subnet(node)).collect();
             // Keep the whole socket address, because a link-local address includes its interface.
             let mut endpoint = moved.get(&node.id).copied().unwrap_or(node.advertise);
             endpoint.set_port(end.port);
@@ -67,7 +73,7 @@ impl Members {
             public_key: PublicKey::from_bytes(peer.key.0),
             // Laptops have no fixed address; they open the connection.
             endpoint: None,
-            allowed_ips: vec![Ipv4Net::from(peer.ip)],
+            allowed_ips: vec![Ipv4Net::from(peer.ip).into()],
             keepalive: None,
         });
         nodes.into_iter().chain(laptops).collect()
@@ -78,26 +84,30 @@ impl Members {
         // A subnet needs a route even if no node has it: the bridge answers ARP only for addresses that have one.
         let in_use = self.foreign.values().flatten().map(|ip| network::subnet_of(*ip, own.subnet.prefix_len()));
         let subnets: BTreeSet<_> = others().map(|node| node.subnet).chain(in_use).collect();
-        let subnets = subnets.into_iter().filter(|subnet| *subnet != own.subnet);
-        let laptops = self.peers.iter().map(|peer| Ipv4Net::from(peer.ip));
+        let subnets =
+            subnets.into_iter().filter(|subnet| *subnet != own.subnet).flat_map(|subnet| self.in_both(subnet));
+        let laptops = self.peers.iter().map(|peer| Ipv4Net::from(peer.ip).into());
         Routing {
             interface: own.interface.clone(),
             mtu: own.mtu,
             bridge: own.bridge.clone(),
-            cluster: own.cluster,
-            aliases: alias(own.cluster),
+            ranges: self.in_both(own.cluster).chain([alias(own.cluster).into()]).collect(),
             gateway: network::gateway(own.subnet),
             remote: subnets.chain(laptops).chain(others().flat_map(|node| self.besides_subnet(node))).collect(),
             local: self.foreign_on(own.node).collect(),
         }
     }
 
-    fn besides_subnet(&self, node: &Node) -> impl Iterator<Item = Ipv4Net> {
-        self.foreign_on(node.id).chain((!self.peers.is_empty()).then(|| alias(node.subnet)))
+    fn besides_subnet(&self, node: &Node) -> impl Iterator<Item = IpNet> {
+        self.foreign_on(node.id).chain((!self.peers.is_empty()).then(|| alias(node.subnet).into()))
     }
 
-    fn foreign_on(&self, node: NodeId) -> impl Iterator<Item = Ipv4Net> {
-        self.foreign.get(&node).into_iter().flatten().map(|ip| Ipv4Net::from(*ip))
+    fn foreign_on(&self, node: NodeId) -> impl Iterator<Item = IpNet> {
+        self.foreign.get(&node).into_iter().flatten().flat_map(|ip| self.in_both((*ip).into()))
+    }
+
+    fn in_both(&self, network: Ipv4Net) -> impl Iterator<Item = IpNet> {
+        Family::all(self.ipv6).map(move |family| family.network(network))
     }
 }
 
@@ -156,6 +166,7 @@ mod tests {
             peers: vec![laptop],
             // A guest of our subnet on n2, one here of n2's, and one of a subnet without a node.
             foreign: [at([10, 77, 1, 3], 2), at([10, 77, 2, 7], 1), at([10, 77, 9, 9], 3)].into(),
+            ipv6: None,
         }
     }
 
@@ -189,7 +200,7 @@ mod tests {
     #[test]
     fn routes_cover_all_remote_addresses() {
         let routing = members().routing(&own());
-        let shown = |nets: &[Ipv4Net]| nets.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let shown = |nets: &[IpNet]| nets.iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(
             shown(&routing.remote).join(" "),
             "10.77.2.0/24 10.77.3.0/24 10.77.9.0/24 10.77.255.2/32 10.77.1.3/32 240.77.2.0/24 10.77.9.9/32 240.77.3.0/24"

@@ -3,6 +3,7 @@
 
 pub(crate) mod text;
 
+use crate::NetworkError;
 use nix::libc::{ENOBUFS, MSG_DONTWAIT};
 use rtnetlink::{
     packet_core::{
@@ -38,6 +39,7 @@ pub(super) enum Family {
     Arp = 3,
     /// Packets that pass a bridge.
     Bridge = 7,
+    Ipv6 = 10,
 }
 
 /// The parts of a rule that we need.
@@ -57,15 +59,15 @@ pub(super) fn generation() -> io::Result<u32> {
 
 /// When a table was last deleted, as `nft flush ruleset` does. If the kernel cannot tell, the value never changes.
 pub fn deletions() -> watch::Receiver<Instant> {
-    announced(NETLINK_NETFILTER, CHANGES, &[DELETE_TABLE])
+    announced(NETLINK_NETFILTER, &[CHANGES], &[DELETE_TABLE])
 }
 
-/// When the kernel last sent a message of one of these kinds to a group of netlink.
-pub(super) fn announced(protocol: isize, group: u32, kinds: &'static [u16]) -> watch::Receiver<Instant> {
+/// When the kernel last sent a message of one of these kinds to these groups of netlink.
+pub(super) fn announced(protocol: isize, groups: &'static [u32], kinds: &'static [u16]) -> watch::Receiver<Instant> {
     let (heard, receiver) = watch::channel(Instant::now());
     tokio::spawn(async move {
         tokio::select! {
-            Err(error) = listen(protocol, group, kinds, &heard) => {
+            Err(error) = listen(protocol, groups, kinds, &heard) => {
                 tracing::warn!(%error, "could not follow the changes of the host's network");
             }
             () = heard.closed() => {}
@@ -75,10 +77,10 @@ pub(super) fn announced(protocol: isize, group: u32, kinds: &'static [u16]) -> w
     receiver
 }
 
-async fn listen(protocol: isize, group: u32, kinds: &[u16], heard: &watch::Sender<Instant>) -> io::Result<()> {
+async fn listen(protocol: isize, groups: &[u32], kinds: &[u16], heard: &watch::Sender<Instant>) -> io::Result<()> {
     let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
-    socket.add_membership(group)?;
+    groups.iter().try_for_each(|group| socket.add_membership(*group))?;
     #[expect(unsafe_code, reason = "tokio requires a guarantee that the descriptor stays valid")]
     // SAFETY: the socket is open, is owned by the `AsyncFd` from here on, and nothing closes or replaces its descriptor.
     let socket = unsafe { AsyncFd::register(socket) }?;
@@ -109,6 +111,12 @@ pub(super) fn rules(family: Family, table: &str) -> io::Result<Vec<NftRule>> {
         |read: &io::Result<_>| read.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::Interrupted);
     let whole = (0..10).map(|_| read_rules(family, table)).find(|read| !is_interrupted(read));
     whole.unwrap_or_else(|| read_rules(family, table))
+}
+
+/// The rules of the tables of one name in several families.
+pub(super) fn rules_in(families: &[Family], table: &str) -> Result<Vec<NftRule>, NetworkError> {
+    let tables: io::Result<Vec<_>> = families.iter().map(|family| rules(*family, table)).collect();
+    Ok(tables.map_err(|source| NetworkError::Unreadable { source })?.concat())
 }
 
 fn read_rules(family: Family, table: &str) -> io::Result<Vec<NftRule>> {

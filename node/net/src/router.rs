@@ -12,7 +12,7 @@ use std::{fs, net::Ipv4Addr, path::PathBuf};
 use waifud_model::vm::Mac;
 
 /// No guest has the address that it belongs to.
-const MAC: Mac = Mac::of(Ipv4Addr::new(0, 0, 0, 1));
+pub(super) const MAC: Mac = Mac::of(Ipv4Addr::new(0, 0, 0, 1));
 
 /// The kernel's settings and their values.
 fn settings(bridge: &str) -> [(PathBuf, &'static str); 5] {

@@ -297,9 +297,7 @@ fn names(ports: &[Port]) -> Vec<String> {
 
 /// The rules of both our tables.
 fn own_rules() -> Result<Vec<NftRule>, NetworkError> {
-    let tables = [Family::Inet, Family::Bridge].map(|family| nftables::rules(family, firewall::TABLE));
-    let tables: io::Result<Vec<_>> = tables.into_iter().collect();
-    Ok(tables.map_err(unreadable)?.concat())
+    nftables::rules_in(&[Family::Inet, Family::Bridge], firewall::TABLE)
 }
 
 fn unreadable(source: io::Error) -> NetworkError {

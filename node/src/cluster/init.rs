@@ -29,9 +29,12 @@ use waifud_control::ports::{CaGenerator as _, GenerateCaError};
 use waifud_gossip::identity::{Ca, DirError, Identity, IdentityDir, IdentityError, KeyError, NodeKey};
 use waifud_model::{
     ca::CertificateAuthority,
+    cluster_settings::SettingsChange,
     command::{Actor, Command, InitCluster, NewNode, Origin, RequestKey},
     digest::Blake3,
+    host::HostCommand,
     ids::{ClusterId, NodeId},
+    ipv6::MTU_MIN,
     level,
     node::Node,
 };
@@ -114,7 +117,8 @@ pub async fn init(
         node,
         level: level::NEWEST,
     };
-    let node = write_first_commands(making.raft(), id, first, NewCas.https_ca(cluster)?).await?;
+    let has_ipv6 = config.network.mtu >= MTU_MIN && waifud_net::ipv6::reaches_internet();
+    let node = write_first_commands(making.raft(), id, first, NewCas.https_ca(cluster)?, has_ipv6).await?;
     layout.commit_membership().map_err(failed)?;
     Ok(Initialised { cluster, node })
 }
@@ -154,6 +158,7 @@ async fn write_first_commands(
     id: NodeId,
     first: InitCluster,
     https: CertificateAuthority,
+    has_ipv6: bool,
 ) -> Result<Node, InitError> {
     let (_alive, liveness) = watch::channel(Liveness::default());
     let handle = Handle::start(ConsensusConfig::new(dir, id, clock::wall()), Arc::new(Alone), liveness).await?;
@@ -169,7 +174,10 @@ async fn write_first_commands(
             .propose(Proposal { request: request.clone(), actor: Actor::Node(id), command, request_id: None })
             .await?;
         // Until now, the nodes' CA was also the one for HTTPS.
-        for command in [Command::AddHttpsCa(https), Command::RetireHttpsCa] {
+        let mut commands = vec![Command::AddHttpsCa(https), Command::RetireHttpsCa];
+        let with_ipv6 = SettingsChange { ipv6: Some(true), ..SettingsChange::default() };
+        commands.extend(has_ipv6.then_some(Command::Host(HostCommand::Configure(None, with_ipv6))));
+        for command in commands {
             let request = RequestKey { key: command.verb().to_owned(), ..request.clone() };
             let actor = Actor::Local { node: id, uid: nix::unistd::getuid().as_raw() };
             handle.propose(Proposal { request, actor, command, request_id: None }).await?;

@@ -26,7 +26,7 @@ pub use load::{DEFAULT_FILE, LoadError, load};
 pub use parse::{Given, parse};
 pub use values::Accel;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{
     fmt,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -155,7 +155,9 @@ pub struct NetworkConfig {
     /// Networks that guests reach with their own address, because the machines there have a route back.
     pub no_masquerade: Vec<Ipv4Net>,
     /// Networks that guests must not reach.
-    pub closed: Vec<Ipv4Net>,
+    pub closed: Vec<IpNet>,
+    /// While any are closed, the only private or nearby networks of IPv6 that guests reach.
+    pub open_ipv6: Vec<Ipv6Net>,
     /// Name servers for names outside of the cluster. Default: those of the host.
     pub dns: Vec<Ipv4Addr>,
     /// Where this node serves the names of VMs to the guests' name server.
@@ -177,6 +179,7 @@ impl Default for NetworkConfig {
             mtu: 1420,
             no_masquerade: Vec::new(),
             closed: Vec::new(),
+            open_ipv6: Vec::new(),
             dns: Vec::new(),
             names_listen: waifud_net::names::DEFAULT_LISTEN,
             mesh_port: 7444,

@@ -14,6 +14,7 @@ use crate::{
         cache::{self, OpenCacheError},
         documents::ReplicaGuests,
         host_registration::HostRegistration,
+        ipv6::Reported,
         mesh::{self, MeshSettings},
         mesh_probe::MeshProbe,
     },
@@ -123,7 +124,7 @@ pub(super) fn start(
         key,
         port: config.network.mesh_port,
         observed_addresses: peers.observed_addresses(),
-        observed,
+        observed: observed.clone(),
     };
     let (running, shown) = watch::channel(None);
     doctor.add_probe(Arc::new(Connections(peers.clone())));
@@ -132,7 +133,8 @@ pub(super) fn start(
     // Guests with `outside: none` ask the second one, because dnsmasq would pass their queries on.
     let names = config.network.names_listen;
     for address in [names, SocketAddr::new(waifud_model::network::gateway(record.subnet).into(), names.port())] {
-        tracker.spawn(serve_names(address, Zone::new(cluster.cidr), Replica::new(consensus.clone()), stop.clone()));
+        let replica = Replica::new(consensus.clone()).with_ipv6(Reported(observed.clone()));
+        tracker.spawn(serve_names(address, Zone::new(cluster.cidr), replica, stop.clone()));
     }
     let host_registration = HostRegistration {
         own,

@@ -261,7 +261,7 @@ impl LocalNode {
         // Early, because other nodes would take this one's floating addresses if a restart left it without networks.
         if self.hosting.is_some()
             && !layout.drill().exists()
-            && let Err(error) = Networks::new(config, gossip.clone()).publish_first().await
+            && let Err(error) = Networks::new(config, consensus.clone(), gossip.clone()).publish_first().await
         {
             tracing::warn!(error, "could not publish this host's networks");
         }

@@ -186,7 +186,7 @@ impl Workload {
     }
 }
 
-fn network_layout(config: &Config, cluster: &ClusterInfo, record: &Node) -> NetworkLayout {
+pub(super) fn network_layout(config: &Config, cluster: &ClusterInfo, record: &Node) -> NetworkLayout {
     NetworkLayout {
         bridge: config.network.bridge.clone(),
         mtu: config.network.mtu.into(),
@@ -202,6 +202,7 @@ fn access(config: &Config) -> Access {
     let network = &config.network;
     Access {
         closed: network.closed.clone(),
+        open_ipv6: network.open_ipv6.clone(),
         tailscale: network.tailscale,
         bridges: network.bridges.clone(),
         guest_routers: network.guest_routers,

@@ -1,15 +1,14 @@
 //! Tells the other nodes of all addresses of this one, so that they close them to their guests. A witness does that too.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 use waifud_consensus::Handle;
-use waifud_gossip::membership::Gossip;
+use waifud_gossip::membership::{Gossip, VALUE_MAX};
+use waifud_model::ipv6::{Family, Prefix};
 use waifud_net::exposed::{address_changes, own_addresses};
 use waifud_tasks::{Next, Periodic, RoundError};
 
 /// The gossip key, whose value is a list in JSON.
 pub(crate) const ADDRESSES: &str = "node/addresses";
-/// So many fit into one value.
-const ADDRESSES_MAX: usize = 400;
 /// The kernel announces changes at once.
 const EVERY: Duration = Duration::from_secs(60);
 const PACE: Duration = Duration::from_millis(200);
@@ -24,8 +23,23 @@ async fn round(consensus: Handle, gossip: Gossip) -> Result<Next, RoundError> {
     let mut all = own_addresses()?;
     let (cluster, forwards) = consensus.read(|view| Ok((view.cluster()?, view.forwards()?))).await?;
     // Gateways are recorded, and the table of the forwards guards floating addresses.
-    all.retain(|ip| cluster.as_ref().is_none_or(|cluster| !cluster.cidr.contains(ip)));
-    all.retain(|ip| forwards.iter().all(|forward| forward.at != Some(*ip)));
-    gossip.publish(ADDRESSES, serde_json::to_string(&Vec::from_iter(all.iter().take(ADDRESSES_MAX)))?)?;
+    if let Some(cluster) = cluster {
+        let families = Family::all(Some(Prefix::of(cluster.id)));
+        all.retain(|ip| families.clone().all(|family| !family.network(cluster.cidr).contains(ip)));
+    }
+    all.retain(|ip| !forwards.iter().any(|forward| forward.may_be_at(*ip)));
+    gossip.publish(ADDRESSES, serde_json::to_string(&Vec::from_iter(fitting(all, VALUE_MAX, 3)))?)?;
     Ok(Next::Interval)
+}
+
+/// The first addresses whose list fits into `room` bytes of JSON, in which each takes `beside` more than its text.
+pub(super) fn fitting(
+    all: impl IntoIterator<Item = IpAddr>,
+    room: usize,
+    beside: usize,
+) -> impl Iterator<Item = IpAddr> {
+    all.into_iter().scan(room - 1, move |left, ip| {
+        *left = left.checked_sub(ip.to_string().len() + beside)?;
+        Some(ip)
+    })
 }

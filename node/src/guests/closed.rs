@@ -4,11 +4,12 @@
 //! In: the state, gossip, and this host's own servers. Out: the value for the packet filter, a gossip value for `net check`, and
 //! exceptions for guests that are connected to a new server. Only those need a quorum. `control::firewall::Memory` decides.
 
+use super::addresses::fitting;
 use crate::{cluster::proposer::NodeProposer, config::Config, host::random};
 use std::{
     collections::BTreeSet,
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     path::PathBuf,
     sync::Arc,
     time::Duration,
@@ -28,6 +29,7 @@ use waifud_model::{
     command::Command,
     firewall::{Borders, Closed, RuleCommand, StorageAccess},
     ids::NodeId,
+    ipv6::Prefix,
     level, network,
     side_files::CLOSED,
     vm::Vm,
@@ -38,8 +40,8 @@ use waifud_vms::reconcile::Proposer as _;
 
 /// The gossip key for this host's [`Borders`], as JSON.
 pub(crate) const BORDERS: &str = "node/borders";
-/// More would not fit into that value.
-const OTHER_NODES_MAX: usize = 100;
+/// The bytes of that value that are left for the addresses of other nodes.
+const OTHER_NODES_MAX: usize = 2000;
 /// Minimum time between two rounds, and the longest wait after one that has failed.
 const PAUSE: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -64,7 +66,8 @@ pub(crate) struct Follower {
 struct Recorded {
     level: u32,
     nodes: Vec<(NodeId, SocketAddr)>,
-    gateways: Vec<Ipv4Addr>,
+    gateways: Vec<IpAddr>,
+    ipv6: Option<Prefix>,
     access: Vec<StorageAccess>,
     /// The VMs that have an exception, on any node: they may move here.
     vms: Vec<Vm>,
@@ -77,7 +80,8 @@ impl Recorded {
         Ok(Self {
             level: view.level()?,
             nodes: nodes.iter().map(|node| (node.id, node.advertise)).collect(),
-            gateways: nodes.iter().map(|node| network::gateway(node.subnet)).collect(),
+            gateways: nodes.iter().map(|node| network::gateway(node.subnet).into()).collect(),
+            ipv6: view.ipv6()?,
             vms: vms.into_iter().map(|brief| brief.vm).filter(|vm| access.iter().any(|one| one.is_for(vm))).collect(),
             access,
         })
@@ -97,6 +101,7 @@ impl Follower {
         let memory: Memory = CLOSED.read_json_or_warn(&dir.join(CLOSED.name())).unwrap_or_default();
         let borders = Borders {
             closed: config.network.closed.clone(),
+            open_ipv6: config.network.open_ipv6.clone(),
             no_masquerade: config.network.no_masquerade.clone(),
             tailscale: config.network.tailscale,
             ..Borders::default()
@@ -157,7 +162,7 @@ impl Follower {
         if self.recorded.1 != index {
             self.recorded = (self.consensus.read(Recorded::read).await?, index);
         }
-        let Recorded { level, nodes, gateways, access, vms } = &self.recorded.0;
+        let Recorded { level, nodes, gateways, ipv6, access, vms } = &self.recorded.0;
         let observed = self.observed.borrow().clone();
         let members = Vec::from_iter(nodes.iter().map(|(id, _)| *id));
         self.memory.update(me, &members, &observed, self.found.borrow().as_ref());
@@ -172,12 +177,12 @@ impl Follower {
         let mut known = addresses(nodes, &self.gossip.peers().observed_addresses().borrow());
         known.extend(gateways);
         let closed = match closes_all {
-            true => self.memory.closed(known, access, vms),
+            true => Closed { ipv6: *ipv6, ..self.memory.closed(known, access, vms) },
             false => Closed { nodes: known, ..Closed::default() },
         };
         let reported = observed.nodes.values().flat_map(|seen| &seen.addresses).flatten();
         let reported: BTreeSet<_> = reported.chain(gateways).copied().collect();
-        self.borders.other_nodes = closed.nodes.difference(&reported).take(OTHER_NODES_MAX).copied().collect();
+        self.borders.other_nodes = fitting(&closed.nodes - &reported, OTHER_NODES_MAX, 3).collect();
         self.borders.own_servers = self.memory.own_servers();
         self.borders.closed_servers = closed.servers.clone();
         self.closed.send_if_modified(|old| std::mem::replace(old, closed.clone()) != closed);
@@ -185,18 +190,13 @@ impl Follower {
     }
 }
 
-/// The recorded addresses, those from which nodes connect, and those at which they were found after a move. IPv6 is left
-/// out, because guests have only IPv4.
-fn addresses(recorded: &[(NodeId, SocketAddr)], observed: &ObservedAddresses) -> BTreeSet<Ipv4Addr> {
+/// The recorded addresses, those from which nodes connect, and those at which they were found after a move.
+fn addresses(recorded: &[(NodeId, SocketAddr)], observed: &ObservedAddresses) -> BTreeSet<IpAddr> {
     let known = recorded.iter().flat_map(|(node, advertise)| {
         let moved = observed.moved.get(node).and_then(Option::as_ref);
         [Some(advertise), observed.seen.get(node), moved].into_iter().flatten()
     });
-    let ipv4 = known.filter_map(|address| match address.ip().to_canonical() {
-        IpAddr::V4(ip) => Some(ip),
-        IpAddr::V6(_) => None,
-    });
-    ipv4.collect()
+    known.map(|address| address.ip().to_canonical()).collect()
 }
 
 #[cfg(test)]
@@ -212,7 +212,8 @@ mod tests {
             seen: [at(2, "[::ffff:198.51.100.2]:40000")].into(),
             moved: [(moved, Some(address)), (NodeId::from_random(1), None)].into(),
         };
-        let expected = [[192, 0, 2, 1], [192, 0, 2, 3], [198, 51, 100, 2], [203, 0, 113, 3]].map(Ipv4Addr::from);
+        let expected =
+            ["192.0.2.1", "192.0.2.3", "198.51.100.2", "203.0.113.3", "2001:db8::2"].map(|ip| ip.parse().unwrap());
         assert_eq!(addresses(&recorded, &observed), BTreeSet::from(expected));
     }
 }

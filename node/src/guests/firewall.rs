@@ -3,6 +3,7 @@
 //! In: the recorded rules and VMs, and the hosts' networks from gossip. Out: this host's packet filter. Nothing here needs a quorum
 //! or libvirt.
 
+use super::ipv6;
 use async_trait::async_trait;
 use std::{
     io,
@@ -23,6 +24,7 @@ use waifud_control::{
 use waifud_model::{firewall::Policy, ids::NodeId, side_files::HOST_NETWORKS, vm::Vm};
 use waifud_net::{
     NetworkLayout,
+    ipv6::Cards,
     rules::{Enforcer, Filter, deletions},
 };
 use waifud_tasks::{Next, Periodic, RoundError};
@@ -51,7 +53,9 @@ pub(crate) struct Keeper {
 #[derive(Debug, Default)]
 struct Known {
     recorded: Firewall,
-    /// The index of the state at which that was read.
+    /// The cards of this host's VMs, while IPv6 is on.
+    cards: Cards,
+    /// The index of the state at which those were read.
     index: Option<u64>,
     hosts: HostNetworks,
     aliases: Vec<Vm>,
@@ -86,7 +90,11 @@ impl Keeper {
         work.run(async move || {
             let known = &mut *self.known.lock().await;
             self.ensure(known).await?;
-            Ok(if known.policy.barriers.is_empty() { Next::WhenWoken } else { Next::Interval })
+            Ok(if known.policy.barriers.is_empty() && known.cards.is_empty() {
+                Next::WhenWoken
+            } else {
+                Next::Interval
+            })
         })
         .await;
     }
@@ -95,8 +103,10 @@ impl Keeper {
         let index = Some(self.consensus.applied().borrow().index);
         let is_new = known.index != index;
         if is_new {
-            let is_drill = self.is_drill;
-            known.recorded = self.consensus.read(move |view| Firewall::read(view, is_drill)).await?;
+            let (me, is_drill) = (self.me, self.is_drill);
+            let read = self.consensus.read(move |view| Ok((Firewall::read(view, is_drill)?, ipv6::vms(view, me)?)));
+            let (recorded, own) = read.await?;
+            (known.recorded, known.cards) = (recorded, own.iter().flatten().map(|vm| (vm.mac, vm.ip)).collect());
             known.index = index;
         }
         let hosts = known.recorded.host_networks(&self.observed.borrow().clone(), &known.hosts);
@@ -107,7 +117,7 @@ impl Keeper {
             known.aliases = aliases;
         }
         let deleted = Some(*self.deletions.borrow());
-        let written = known.filter.ensure(&self.layout, &known.policy).await;
+        let written = known.filter.ensure(&self.layout, &known.policy, &known.cards).await;
         known.failure = written.as_ref().err().map(|error| chain(error));
         if written? && let Some(since) = known.checked.max(deleted) {
             tracing::warn!(open = ?since.elapsed(), "restored the firewall's rules, which another program had removed");

@@ -10,11 +10,12 @@ mod probes;
 pub(crate) use answers::ANSWERS;
 pub(crate) use doctor::obstacle;
 
+use super::addresses::fitting;
 use crate::{config::Config, host::systemd};
 use probes::Probes;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -25,8 +26,13 @@ use waifud_control::{
     forwards::{Check, Forwarded, Forwards, Holder},
     ports::{Observed, Probe},
 };
-use waifud_gossip::membership::Gossip;
-use waifud_model::{forward::ForwardTarget, ids::NodeId};
+use waifud_gossip::membership::{Gossip, VALUE_MAX};
+use waifud_model::{
+    forward::{Forward, ForwardTarget},
+    ids::NodeId,
+    ipv6::{self, Prefix},
+    vm::Vm,
+};
 use waifud_net::forwards::{Entry, Filter, Floating, Interfaces, Socket, Table, Wanted, let_ports_reflect};
 use waifud_tasks::{Next, Periodic, RoundError};
 
@@ -34,8 +40,6 @@ use waifud_tasks::{Next, Periodic, RoundError};
 pub(crate) const NETWORKS: &str = "node/networks";
 /// The gossip key for the [floating addresses](waifud_control::ports::NodeSeen::floating) that it holds, as JSON.
 pub(crate) const FLOATING: &str = "node/floating";
-/// So many fit into one value. Further ones do not stay with their holder.
-const FLOATING_MAX: usize = 300;
 
 /// How often to look at the host while there are forwards, and while there are none.
 const BUSY: Duration = Duration::from_secs(2);
@@ -55,15 +59,17 @@ const LASTING: Duration = Duration::from_hours(10 * 365 * 24);
 /// Tells the other nodes of this host's networks.
 #[derive(Debug, Clone)]
 pub(crate) struct Networks {
+    consensus: Handle,
     gossip: Gossip,
     bridge: String,
     api_port: Option<u16>,
 }
 
 impl Networks {
-    pub(crate) fn new(config: &Config, gossip: Gossip) -> Self {
+    pub(crate) fn new(config: &Config, consensus: Handle, gossip: Gossip) -> Self {
         let listen = config.api.listen;
         Self {
+            consensus,
             gossip,
             bridge: config.network.bridge.clone(),
             api_port: listen.ip().is_unspecified().then(|| listen.port()),
@@ -72,19 +78,28 @@ impl Networks {
 
     /// Also reports the floating addresses that the last daemon has left, so that they stay here.
     pub(crate) async fn publish_first(&self) -> Result<(), RoundError> {
-        self.publish_held(Interfaces::read(&self.bridge).await?.held().map(|at| (at, false)))?;
-        self.publish().await.map(drop)
+        let host = self.read().await?;
+        self.publish_held(host.held().chain(host.held().filter_map(ipv6::suffix)), |_| false)?;
+        self.publish(&host)
     }
 
-    fn publish_held(&self, held: impl Iterator<Item = (Ipv4Addr, bool)>) -> Result<(), RoundError> {
-        let held: BTreeMap<_, _> = held.take(FLOATING_MAX).collect();
+    async fn read(&self) -> Result<Interfaces, RoundError> {
+        let ipv6 = self.consensus.read(|view| view.ipv6()).await?;
+        Ok(Interfaces::read(&self.bridge, ipv6.is_some()).await?)
+    }
+
+    /// Addresses that do not fit into the value do not stay with their holder.
+    fn publish_held(
+        &self,
+        held: impl Iterator<Item = IpAddr>,
+        is_shared: impl Fn(&IpAddr) -> bool,
+    ) -> Result<(), RoundError> {
+        let held: BTreeMap<_, _> = fitting(held, VALUE_MAX, 9).map(|at| (at, is_shared(&at))).collect();
         Ok(self.gossip.publish(FLOATING, serde_json::to_string(&held)?)?)
     }
 
-    async fn publish(&self) -> Result<Interfaces, RoundError> {
-        let interfaces = Interfaces::read(&self.bridge).await?;
-        self.gossip.publish(NETWORKS, serde_json::to_string(&interfaces.networks(self.api_port))?)?;
-        Ok(interfaces)
+    fn publish(&self, host: &Interfaces) -> Result<(), RoundError> {
+        Ok(self.gossip.publish(NETWORKS, serde_json::to_string(&host.networks(self.api_port))?)?)
     }
 }
 
@@ -132,6 +147,8 @@ struct Keeper {
 struct Known {
     /// The forwards, and the index of the state that they were read from.
     forwards: (Forwards, Option<u64>),
+    /// The prefix of the guests, as of that index.
+    ipv6: Option<Prefix>,
     /// When the host was last looked at.
     looked: Option<Instant>,
     /// Its listening sockets, and when they were listed.
@@ -157,7 +174,11 @@ impl Keeper {
         let was_idle = known.forwards.0.all.is_empty();
         let index = Some(service.consensus.applied().borrow().index);
         if known.forwards.1 != index {
-            known.forwards = (service.consensus.read(Forwards::read).await?, index);
+            let (forwards, ipv6) = service.consensus.read(|view| Ok((Forwards::read(view)?, view.ipv6()?))).await?;
+            known.forwards = (forwards, index);
+            if std::mem::replace(&mut known.ipv6, ipv6) != ipv6 {
+                known.looked = None;
+            }
         }
         let observed = service.observed.borrow().clone();
         let (none, recorded) = (Forwards::default(), &known.forwards.0);
@@ -167,7 +188,8 @@ impl Keeper {
             return Ok(Next::After(left));
         }
         known.looked = None;
-        let host = service.networks.publish().await?;
+        let host = Interfaces::read(&service.networks.bridge, known.ipv6.is_some()).await?;
+        service.networks.publish(&host)?;
         let is_heard = |id: NodeId| observed.alive(id).is_some_and(|seen| seen.networks.is_some());
         if self.started.elapsed() < HEARING && !forwards.hosts.iter().all(|(id, _)| is_heard(*id)) {
             return Ok(Next::After(PACE));
@@ -182,8 +204,9 @@ impl Keeper {
         let mut wanted = service.addresses(forwards, &holders);
         let refused = known.probes.refused(&wanted, &holders, &observed, &host).await;
         wanted.retain(|at, _| !refused.contains(at));
-        let mut table = service.table(forwards, &observed, &holders, &host, &known.sockets.0);
-        for entry in table.entries.iter_mut().filter(|entry| entry.forward.at.is_some_and(|at| refused.contains(&at))) {
+        let mut table = service.table(forwards, &observed, &holders, &host, known);
+        let refused = BTreeSet::from_iter(refused.into_iter().map(|at| host.completed(at)));
+        for entry in table.entries.iter_mut().filter(|entry| refused.contains(&entry.forward.at)) {
             // Guests must not send from the address of another machine.
             entry.interface = None;
         }
@@ -195,8 +218,9 @@ impl Keeper {
         let next = if recorded.all.is_empty() { Next::After(IDLE) } else { Next::Interval };
         known.note_alive(&observed);
         known.floating.hold(&host, &wanted).await?;
-        let is_shared = |at| holders.get(at).is_some_and(|holder| holder.is_shared);
-        service.networks.publish_held(wanted.keys().map(|at| (*at, is_shared(at))))?;
+        service
+            .networks
+            .publish_held(wanted.keys().copied(), |at| holders.get(at).is_some_and(|holder| holder.is_shared))?;
         filtered?;
         if !table.entries.is_empty() {
             let_ports_reflect(&table.bridge)?;
@@ -210,7 +234,7 @@ impl Keeper {
         let Self { service, known, .. } = self;
         let forwards = &known.forwards.0;
         let observed = service.observed.borrow().clone();
-        let host = Interfaces::read(&service.networks.bridge).await?;
+        let host = Interfaces::read(&service.networks.bridge, known.ipv6.is_some()).await?;
         // A daemon that has not yet heard the others leaves everything as it was.
         if known.alive.is_empty() || host.held().next().is_none() {
             return Ok(());
@@ -218,12 +242,14 @@ impl Keeper {
         let holders = forwards.holders(&observed);
         let mut wanted = service.addresses(forwards, &holders);
         wanted.retain(|at, _| host.holds(*at));
-        let is_shared = |at: &Ipv4Addr| holders.get(at).is_some_and(|holder| holder.is_shared);
+        let is_shared = |at: &IpAddr| holders.get(at).is_some_and(|holder| holder.is_shared);
         // The guests here are about to stop, and the other VMs should not wait for that.
         if wanted.keys().any(is_shared) && systemd::is_shutting_down().await {
             wanted.retain(|at, _| !is_shared(at));
         }
-        let mut table = service.table(forwards, &observed, &holders, &host, &known.sockets.0);
+        let mut table = service.table(forwards, &observed, &holders, &host, known);
+        let mut wanted: Wanted =
+            wanted.into_iter().filter_map(|(at, time)| Some((host.completed(at)?, time))).collect();
         for entry in &mut table.entries {
             let mut here = entry.receivers.clone();
             here.retain(|guest| !entry.elsewhere.contains(guest));
@@ -245,10 +271,11 @@ impl Service {
         &self,
         forwards: &Forwards,
         observed: &Observed,
-        holders: &BTreeMap<Ipv4Addr, Holder>,
+        holders: &BTreeMap<IpAddr, Holder>,
         host: &Interfaces,
-        sockets: &BTreeSet<Socket>,
+        known: &Known,
     ) -> Table {
+        let has_ipv6 = |vm: &Vm| observed.seen(vm.node).is_some_and(|owner| owner.ipv6.contains_key(&vm.id));
         let entry = |one: &Forwarded| {
             let members: Vec<_> = one.vms.iter().map(|vm| vm.ip).collect();
             let leader = one.forward.at.and_then(|at| Some(holders.get(&at)?.follows.as_ref()?.ip));
@@ -256,7 +283,8 @@ impl Service {
             let stays = one.forward.at.is_none_or(|at| holders.get(&at).is_some_and(|holder| holder.node == self.me));
             Entry {
                 elsewhere: one.vms.iter().filter(|vm| stays && vm.node != self.me).map(|vm| vm.ip).collect(),
-                forward: one.forward.clone(),
+                forward: Forward { at: one.forward.at.and_then(|at| host.completed(at)), ..one.forward.clone() },
+                with_ipv6: one.vms.iter().filter(|vm| has_ipv6(vm)).map(|vm| vm.ip).collect(),
                 passes_rules: one.passes_rules,
                 receivers: one.receivers(observed).iter().map(|vm| vm.ip).collect(),
                 leader: leader.filter(|leader| members.contains(leader)),
@@ -266,7 +294,8 @@ impl Service {
             }
         };
         // The host keeps its services at an address that is its own by mistake.
-        let is_served = |one: &&Forwarded| one.forward.at.is_none_or(|at| host.owns(at).is_none());
+        let is_served =
+            |one: &&Forwarded| one.forward.at.is_none_or(|at| host.completed(at).is_some() && host.owns(at).is_none());
         let others = forwards.networks(observed).flat_map(|(.., networks)| networks.addresses.clone());
         let vms = forwards.all.iter().flat_map(|one| &one.vms);
         Table {
@@ -274,13 +303,14 @@ impl Service {
             gateway: self.gateway,
             cluster: self.cluster,
             hosts: others.chain(host.networks(None).addresses).map(|own| own.addr()).collect(),
-            kept: kept(forwards, sockets),
+            kept: kept(forwards, &known.sockets.0),
+            ipv6: known.ipv6,
             in_lan: vms.filter(|vm| !vm.spec.hardware.bridges.is_empty()).map(|vm| vm.ip).collect(),
             entries: forwards.all.iter().filter(is_served).map(entry).collect(),
         }
     }
 
-    fn addresses(&self, forwards: &Forwards, holders: &BTreeMap<Ipv4Addr, Holder>) -> Wanted {
+    fn addresses(&self, forwards: &Forwards, holders: &BTreeMap<IpAddr, Holder>) -> Wanted {
         let held = |Forwarded { forward, .. }: &Forwarded| {
             let at = forward.at?;
             let holder = holders.get(&at).filter(|holder| holder.node == self.me)?;

@@ -36,7 +36,7 @@ impl Asker {
         let own = Vec::from_iter(vms.iter().filter(|vm| vm.node == self.me && vm.desired != Desired::Stopped));
         let mut shared = users(&vms);
         shared.retain(|_, users| users.len() > 1 && users.iter().any(|vm| own.contains(vm)));
-        let asked = Vec::from_iter(shared.into_keys());
+        let asked = Vec::from_iter(shared.into_keys().map(Into::into));
         let answers = if asked.is_empty() { BTreeSet::new() } else { answering(&self.bridge, asked.clone()).await? };
         let mut current = BTreeSet::new();
         for vm in own {

@@ -183,8 +183,12 @@ impl MeshTask {
     async fn read(&self) -> Result<(Members, Vec<Vm>), ReadError> {
         self.consensus
             .read(|view| {
-                let members =
-                    Members { nodes: view.hosts()?, peers: view.net_peers()?, foreign: view.foreign_addresses()? };
+                let members = Members {
+                    nodes: view.hosts()?,
+                    peers: view.net_peers()?,
+                    foreign: view.foreign_addresses()?,
+                    ipv6: view.ipv6()?,
+                };
                 Ok((members, view.vms_with_further_addresses()?))
             })
             .await

@@ -20,6 +20,7 @@ pub(crate) mod forwards;
 pub(crate) mod further_addresses;
 pub(crate) mod host_registration;
 pub(crate) mod instance;
+pub(crate) mod ipv6;
 pub(crate) mod lan;
 pub(crate) mod mesh;
 pub(crate) mod mesh_probe;

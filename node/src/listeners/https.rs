@@ -22,7 +22,7 @@ use rustls::{
 use std::{
     collections::BTreeSet,
     fmt,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -54,9 +54,9 @@ pub enum HttpsError {
 }
 
 /// The cluster's own floating address, which any node may hold.
-type FloatingAddress = watch::Receiver<Arc<Option<Ipv4Addr>>>;
+type FloatingAddress = watch::Receiver<Arc<Option<IpAddr>>>;
 
-pub(crate) fn floating_address(view: &View<'_>) -> Result<Option<Ipv4Addr>, ReadError> {
+pub(crate) fn floating_address(view: &View<'_>) -> Result<Option<IpAddr>, ReadError> {
     Ok(view.forwards()?.iter().find(|forward| forward.target == ForwardTarget::Cluster).and_then(|forward| forward.at))
 }
 
@@ -92,7 +92,7 @@ impl Acceptors {
     }
 
     pub(crate) fn at(&self, local: Option<IpAddr>) -> TlsAcceptor {
-        let is_floating = self.floating.borrow().is_some_and(|floating| local == Some(floating.into()));
+        let is_floating = self.floating.borrow().is_some_and(|floating| local == Some(floating));
         if is_floating { &self.at_floating } else { &self.usual }.clone()
     }
 }
@@ -150,7 +150,7 @@ pub(crate) fn announce_panel(
 struct Current {
     since: Instant,
     address: IpAddr,
-    floating: Option<Ipv4Addr>,
+    floating: Option<IpAddr>,
     ca: Vec<u8>,
     key: Arc<CertifiedKey>,
 }
@@ -211,7 +211,7 @@ fn sign(
     ca: CertificateAuthority,
     node: &Node,
     address: IpAddr,
-    floating: Option<Ipv4Addr>,
+    floating: Option<IpAddr>,
 ) -> Result<Current, HttpsError> {
     let root = CertificateDer::from(ca.certificate.clone());
     let issuer = Issuer::from_ca_cert_der(&root, KeyPair::try_from(ca.key.as_slice())?)?;
@@ -221,7 +221,7 @@ fn sign(
     params.distinguished_name.push(DnType::CommonName, node.name.to_string());
     // Includes the configured address, because the table may not contain it yet.
     let addresses = BTreeSet::from([node.advertise.ip(), address, IpAddr::from([127, 0, 0, 1])]);
-    params.subject_alt_names.extend(addresses.into_iter().chain(floating.map(IpAddr::V4)).map(SanType::IpAddress));
+    params.subject_alt_names.extend(addresses.into_iter().chain(floating).map(SanType::IpAddress));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let now = time::OffsetDateTime::now_utc();
     params.not_before = now - time::Duration::minutes(5);

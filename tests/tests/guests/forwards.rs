@@ -1,6 +1,7 @@
 //! Forwards and floating addresses, as a machine in the hosts' LAN sees them.
 
 mod floating;
+mod ipv6;
 mod speed;
 
 use super::{

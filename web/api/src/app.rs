@@ -4,12 +4,12 @@
 //! continues if the client leaves. Logs and commands need no route of their own: `exec` runs [`PROGRAM`] `compose …`.
 
 use crate::{problem::Problem, time::Time};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::Ipv4Addr,
+    net::IpAddr,
     ops::Not,
 };
 use utoipa::ToSchema;
@@ -78,12 +78,12 @@ pub struct AppUp {
     pub origin: Option<String>,
     /// A floating address for its ports. Without this, they stay where they are; at first, on all hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Ipv4)]
-    pub at: Option<Ipv4Addr>,
+    #[schema(value_type = Option<String>)]
+    pub at: Option<IpAddr>,
     /// The networks that may connect to its ports. Without this, they stay as they are; at first, all may.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(value_type = Vec<String>)]
-    pub from: BTreeSet<Ipv4Net>,
+    pub from: BTreeSet<IpNet>,
     /// How long the stack may take to become healthy, in seconds; 300 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub within: Option<u32>,

@@ -1,7 +1,7 @@
 //! The firewall between VMs: its rules, and what follows from them.
 
 use crate::forward::source;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
@@ -30,11 +30,11 @@ pub struct NetRuleSpec {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "source")]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     pub from: Option<Labels>,
-    /// The network that may connect, in place of `from`. The default is `0.0.0.0/0`. It overrules neither an isolation nor a
-    /// VM's `outside`.
+    /// The network that may connect, in place of `from`. The default is `0.0.0.0/0`. One of IPv4 admits its VMs by IPv6
+    /// too. It overrules neither an isolation nor a VM's `outside`.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "source")]
     #[schema(value_type = Option<String>)]
-    pub from_network: Option<Ipv4Net>,
+    pub from_network: Option<IpNet>,
 }
 
 impl NetRuleSpec {
@@ -229,7 +229,7 @@ pub struct AccessGroup {
 pub struct AccessNetwork {
     /// The network.
     #[schema(value_type = String)]
-    pub network: Ipv4Net,
+    pub network: IpNet,
     /// The ports, such as `22/tcp`; or `all`.
     #[schema(value_type = Vec<String>)]
     pub ports: Vec<Service>,

@@ -1,8 +1,8 @@
 //! Forwards: ports of all hosts, or of a floating address of the LAN, that lead to VMs.
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
-use std::{collections::BTreeSet, net::Ipv4Addr, ops::Not};
+use std::{collections::BTreeSet, net::IpAddr, ops::Not};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     forward::{self, Ports},
@@ -32,14 +32,16 @@ pub struct ForwardCreate {
     #[schema(value_type = Option<String>)]
     pub ports: Option<Ports>,
     /// A free address of the hosts' LAN, which one of them then holds. Without this, the ports are opened on every host.
+    /// `::50` is that IPv6 address in the LAN's present prefix.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "address")]
-    #[schema(value_type = Option<String>, format = Ipv4)]
-    pub at: Option<Ipv4Addr>,
+    #[schema(value_type = Option<String>)]
+    pub at: Option<IpAddr>,
     /// The networks that may connect, such as `192.168.1.0/24`. Without this all may, but a host's globally routable
-    /// addresses stay closed. A port that the firewall closes needs it.
+    /// addresses stay closed. A port that the firewall closes needs it. Only networks of IPv6 open the hosts' IPv6 addresses;
+    /// `::/0` does that in addition to IPv4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty", deserialize_with = "networks")]
     #[schema(value_type = Vec<String>)]
-    pub from: BTreeSet<Ipv4Net>,
+    pub from: BTreeSet<IpNet>,
 }
 
 /// Refuses `null` for a field whose absence opens more. It is what a forgotten value or an unset variable becomes.
@@ -51,7 +53,7 @@ fn ports<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Ports>, D::Error> {
     limit(d, "forward the whole address").map(Some)
 }
 
-fn address<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Ipv4Addr>, D::Error> {
+fn address<'de, D: Deserializer<'de>>(d: D) -> Result<Option<IpAddr>, D::Error> {
     limit(d, "open the ports on every host").map(Some)
 }
 
@@ -59,8 +61,8 @@ pub(crate) fn source<'de, T: Deserialize<'de>, D: Deserializer<'de>>(d: D) -> Re
     limit(d, "allow everyone").map(Some)
 }
 
-fn networks<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeSet<Ipv4Net>, D::Error> {
-    let listed = source(d)?.filter(|all: &BTreeSet<Ipv4Net>| !all.is_empty());
+fn networks<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeSet<IpNet>, D::Error> {
+    let listed = source(d)?.filter(|all: &BTreeSet<IpNet>| !all.is_empty());
     listed.ok_or_else(|| D::Error::custom("it is empty; to allow everyone, leave it out"))
 }
 
@@ -77,7 +79,7 @@ pub struct Forward {
     /// Its id. A forward with another target or other settings has another one.
     #[schema(value_type = String)]
     pub id: ForwardId,
-    /// Where clients connect, unique in the cluster: `8080/tcp`, `192.168.1.50:443/tcp` or `192.168.1.50`.
+    /// Where clients connect, unique in the cluster: `8080/tcp`, `192.168.1.50:443/tcp`, `[::50]:443/tcp` or `192.168.1.50`.
     pub opening: String,
     /// The present name of the VM that it leads to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -96,12 +98,12 @@ pub struct Forward {
     pub ports: Option<Ports>,
     /// Its floating address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Ipv4)]
-    pub at: Option<Ipv4Addr>,
+    #[schema(value_type = Option<String>)]
+    pub at: Option<IpAddr>,
     /// The networks that may connect. Absent if all may.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(value_type = Vec<String>)]
-    pub from: BTreeSet<Ipv4Net>,
+    pub from: BTreeSet<IpNet>,
     /// The addresses of live hosts at which it is open; or its floating address, if a host holds that.
     pub addresses: Vec<ForwardAddress>,
     /// The VMs that it reaches, by name. A token with a scope sees only those in its scope.
@@ -123,8 +125,8 @@ impl Forward {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ForwardAddress {
     /// The address.
-    #[schema(value_type = String, format = Ipv4)]
-    pub address: Ipv4Addr,
+    #[schema(value_type = String)]
+    pub address: IpAddr,
     /// The host that has it.
     #[schema(value_type = String)]
     pub node: NodeName,
@@ -179,10 +181,13 @@ pub struct ObstacleQuery {
     /// Whether the host's globally routable addresses count too.
     #[serde(default)]
     pub global: bool,
+    /// Whether its IPv6 addresses count too.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub ipv6: bool,
     /// The floating address to ask for in the host's LAN instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[param(value_type = Option<String>, format = Ipv4)]
-    pub at: Option<Ipv4Addr>,
+    #[param(value_type = Option<String>)]
+    pub at: Option<IpAddr>,
 }
 
 /// What one host finds in the way of a forward.

@@ -1,7 +1,7 @@
 //! The network: subnets, the mesh between the nodes, and the peers (outside machines that may reach the guests).
 
 use crate::time::Time;
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use utoipa::ToSchema;
@@ -16,6 +16,10 @@ pub struct Net {
     /// The network from which all VMs get their addresses.
     #[schema(value_type = String)]
     pub cidr: Ipv4Net,
+    /// The prefix of the VMs' IPv6 addresses, whose last 32 bits are their IPv4 addresses. Absent while IPv6 is switched off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub ipv6: Option<Ipv6Net>,
     /// The subnet from which peers get their addresses. Absent if the cluster has a single subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]

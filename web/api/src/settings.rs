@@ -15,6 +15,9 @@ pub struct ClusterSettings {
     /// The seconds for which a replica's node must be lost before another node gets the replica. Nodes of 0.4 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heal_after: Option<u32>,
+    /// Whether VMs have IPv6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ipv6: bool,
 }
 
 /// How a node promises more than it has.
@@ -49,4 +52,7 @@ pub struct SettingsUpdate {
     /// The seconds for which a replica's node must be lost before another node gets the replica; only for the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heal_after: Option<u32>,
+    /// Whether VMs have IPv6; only for the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<bool>,
 }

@@ -267,6 +267,7 @@ pub(crate) mod tests {
                 app: None,
                 silent: None,
                 last_error: None,
+                ipv6: None,
                 lan_addresses: Default::default(),
             },
             desired: Desired::Running,

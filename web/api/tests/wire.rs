@@ -408,6 +408,7 @@ fn event_json_is_stable() {
             attempts: Some(3),
             next_try: Some(at(15)),
         }),
+        ipv6: None,
         lan_addresses: Default::default(),
     };
     let seen =
@@ -615,6 +616,7 @@ fn network_json_is_stable() {
     };
     let net = Net {
         cidr: "10.77.0.0/16".parse().unwrap(),
+        ipv6: None,
         peers_subnet: Some("10.77.255.0/24".parse().unwrap()),
         domain: "waifu.internal".to_owned(),
         nodes: vec![node],

@@ -6,7 +6,7 @@
 use crate::ports::{NodeSeen, Observed};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
 use waifud_consensus::{
@@ -88,7 +88,7 @@ impl Forwards {
     ///
     /// An address stays with its holder, because its connections break elsewhere. It only follows a VM that has it alone. One
     /// without a holder goes to the oldest of its VMs that is up, or else to the host that has been alive longest.
-    pub fn holders(&self, observed: &Observed) -> BTreeMap<Ipv4Addr, Holder> {
+    pub fn holders(&self, observed: &Observed) -> BTreeMap<IpAddr, Holder> {
         let mut by_address = BTreeMap::<_, Vec<_>>::new();
         for forwarded in &self.all {
             forwarded.forward.at.into_iter().for_each(|at| by_address.entry(at).or_default().push(forwarded));
@@ -96,7 +96,7 @@ impl Forwards {
         // Nodes that a takeover has left out have another state, and would hold addresses twice.
         let newest = observed.newest_history().map(takeovers);
         let is_current = |seen: &NodeSeen| seen.history.is_none_or(|history| Some(takeovers(history)) >= newest);
-        let holder = |(at, forwards): (Ipv4Addr, Vec<&Forwarded>)| {
+        let holder = |(at, forwards): (IpAddr, Vec<&Forwarded>)| {
             let able = self.networks(observed).filter(|(_, _, own)| forwards.iter().all(|one| one.suits(own)));
             let mut able: Vec<_> = able.filter_map(|(id, ..)| Some((id, observed.alive(id)?))).collect();
             able.retain(|(_, seen)| is_current(seen));

@@ -10,11 +10,12 @@ use waifud_model::{forward::Ports, ids::NodeId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Question {
     IsUp(NodeId),
-    /// Whether a host listens on none of these ports. `global` includes its global addresses.
+    /// Whether a host listens on none of these ports. The flags include its global addresses, and those of IPv6.
     AreFree {
         node: NodeId,
         ports: Ports,
         global: bool,
+        ipv6: bool,
     },
 }
 

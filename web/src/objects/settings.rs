@@ -22,7 +22,7 @@ pub(crate) async fn of_cluster(app: &App) -> Result<ClusterSettings> {
     let settings = app.consensus.read(|view| view.settings()).await?;
     let heal_after = Some(settings.heal_after());
     let time_zone = if settings.time_zone.is_none() { "UTC".parse().unwrap_or_default() } else { settings.time_zone };
-    Ok(ClusterSettings { time_zone, overcommit: settings.overcommit.into(), heal_after })
+    Ok(ClusterSettings { time_zone, overcommit: settings.overcommit.into(), heal_after, ipv6: settings.ipv6 })
 }
 
 const fn counted(running_only: bool) -> CountMemory {
@@ -39,10 +39,16 @@ impl Served for ClusterSpec {
     const WRITES: Access = Access::ADMIN;
 
     async fn list(app: &App, _: &Scope) -> Result<Vec<Found<Self>>> {
-        let ClusterSettings { time_zone, overcommit, heal_after } = of_cluster(app).await?;
+        let ClusterSettings { time_zone, overcommit, heal_after, ipv6 } = of_cluster(app).await?;
         let (count_memory, overcommit_disk) = (Some(counted(overcommit.running_only)), Some(overcommit.disk));
         let heal_after = unless(heal_after, Some(HEAL_AFTER)).map(with_unit);
-        Ok(vec![Found::new(Self { time_zone: Some(time_zone), count_memory, overcommit_disk, heal_after })])
+        Ok(vec![Found::new(Self {
+            time_zone: Some(time_zone),
+            count_memory,
+            overcommit_disk,
+            heal_after,
+            ipv6: Some(ipv6),
+        })])
     }
 
     async fn complete(mut self, job: &Job<'_>, old: Option<&Self>) -> Result<Self> {
@@ -51,6 +57,7 @@ impl Served for ClusterSpec {
         let mut new_zone = unless(self.time_zone, old_zone.clone());
         new_zone.iter_mut().try_for_each(|zone| spell_zone(job.app, zone))?;
         self.time_zone = new_zone.or(old_zone);
+        self.ipv6 = self.ipv6.or(old.and_then(|old| old.ipv6));
         self.count_memory.get_or_insert(counted(Overcommit::default().running_only));
         self.overcommit_disk.get_or_insert(Overcommit::default().disk);
         self.heal_after = unless(seconds("heal_after", self.heal_after.as_deref())?, Some(HEAL_AFTER)).map(with_unit);
@@ -65,6 +72,7 @@ impl Served for ClusterSpec {
             disk: unless(self.overcommit_disk, old.overcommit_disk),
             heal_after: (self.heal_after != old.heal_after)
                 .then_some(seconds("heal_after", self.heal_after.as_deref())?.unwrap_or(HEAL_AFTER)),
+            ipv6: unless(self.ipv6, old.ipv6),
         };
         let nodes = job.app.consensus.read(|view| view.nodes()).await?;
         job.propose(Command::Host(HostCommand::Configure(None, change.clone()))).await?;

@@ -67,7 +67,7 @@ fn beyond_scope(
     for vm in vms {
         let needed = |network| Allow { to: vm.spec.labels.clone(), ports, from: Source::Network(network) };
         if rules.iter().filter(is_foreign).any(|rule| rule.guards(&vm.spec.labels))
-            && let Some(network) = forward.from.iter().find(|network| needed(**network).admits_more_than(&rules))
+            && let Some(network) = forward.clients().find(|network| needed(*network).admits_more_than(&rules))
         {
             let why = format!("rules outside the token's scope keep {network} from {ports} of {}", vm.name);
             return Ok(Some(ControlError::Field { field: "from", why }));

@@ -15,7 +15,7 @@ use crate::{
 use futures::future::join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
 use waifud_api::{
@@ -34,6 +34,7 @@ use waifud_model::{
     command::{Command, CreateVm},
     forward::{Forward, ForwardCommand, ForwardTarget, PortRange, Ports, Protocol, is_global},
     ids::{ForwardId, NodeId},
+    ipv6,
     name::NodeName,
     scope::Scope,
     token::Role,
@@ -81,6 +82,7 @@ struct Surroundings {
     /// Whether the cluster already has its ports or its address, so that no host needs to be asked.
     is_ours: bool,
     exists: bool,
+    lacks_ipv6: bool,
     closed: Option<ControlError>,
     /// Names the forward whose place it takes. The rule has checked that the caller may manage that one.
     replaces: Option<String>,
@@ -102,7 +104,8 @@ impl Surroundings {
             let to = old.named.map_or_else(|| old.forward.target.to_string(), |vm| vm.name.to_string());
             format!("it replaces {}, which led to {to}", old.forward)
         });
-        Ok(Self { forwards, is_ours: !near.is_empty(), exists, closed, replaces })
+        let lacks_ipv6 = new.uses_ipv6() && !view.settings()?.ipv6;
+        Ok(Self { forwards, is_ours: !near.is_empty(), exists, lacks_ipv6, closed, replaces })
     }
 }
 
@@ -159,7 +162,7 @@ async fn resolve(app: &App, caller: &Caller, request: ForwardCreate) -> Result<F
 }
 
 /// The port of the API at the cluster's address: the one that most hosts in its network have.
-fn api_ports(app: &App, at: Option<Ipv4Addr>) -> Result<Ports, Failure> {
+fn api_ports(app: &App, at: Option<IpAddr>) -> Result<Ports, Failure> {
     let at = at.ok_or_else(|| field("at", "the cluster needs a floating address"))?;
     let observed = app.observed();
     let hosts = || observed.nodes.values().filter_map(|seen| seen.networks.as_ref());
@@ -187,12 +190,16 @@ async fn check(
         Ok(()) => Surroundings::read(view, &scope, &new, new_vm).map(Ok),
         Err(reject) => Ok(Err(reject)),
     };
-    let Surroundings { forwards, is_ours, exists, closed, replaces } =
+    let Surroundings { forwards, is_ours, exists, lacks_ipv6, closed, replaces } =
         propose::dry_run(&app.consensus, &caller.scope, rule).await?;
+    if lacks_ipv6 && !exists {
+        return Err(conflict(ProblemCode::Invalid, "IPv6 is switched off".to_owned(), "waifuctl net ipv6 on"));
+    }
     let observed = app.observed();
     if let Some(at) = forward.at.filter(|at| is_global(*at) && forward.from.is_empty() && !exists) {
+        let all = forward.clients().next().unwrap_or_default();
         let why =
-            format!("{at} is a global address, so name the networks that may connect; 0.0.0.0/0 is the whole internet");
+            format!("{at} is a global address, so name the networks that may connect; {all} is the whole internet");
         return Err(field("from", why));
     }
     let (mut asked, mut warnings) = match forward.at {
@@ -200,7 +207,8 @@ async fn check(
         None => hosts_for_ports(&forwards, &observed, forward)?,
     };
     asked.retain(|_| !is_ours);
-    let query = ObstacleQuery { ports: forward.ports, global: !forward.from.is_empty(), at: forward.at };
+    let global = forward.names_clients_of(Ipv4Addr::UNSPECIFIED.into());
+    let query = ObstacleQuery { ports: forward.ports, global, ipv6: forward.uses_ipv6(), at: forward.at };
     let answers = join_all(asked.iter().map(|(node, _)| ask_sparingly(app, caller, *node, query))).await;
     for ((_, node), answer) in asked.iter().zip(answers) {
         match answer.map(|obstacle| obstacle.found) {
@@ -224,13 +232,14 @@ async fn check(
 /// The hosts to ask, and warnings.
 type Asked<'a> = (Vec<(NodeId, &'a NodeName)>, Vec<String>);
 
-fn hosts_for_address<'a>(forwards: &'a Forwards, observed: &'a Observed, at: Ipv4Addr) -> Result<Asked<'a>, Failure> {
+fn hosts_for_address<'a>(forwards: &'a Forwards, observed: &'a Observed, at: IpAddr) -> Result<Asked<'a>, Failure> {
     let hosts = || forwards.networks(observed);
     if let Some(found) = as_own_address(forwards, observed, at) {
         return Err(conflict(ProblemCode::InUse, found, "take a free one"));
     }
     if !hosts().any(|(.., host)| host.can_hold(at)) {
-        let all = hosts().flat_map(|(.., host)| &host.addresses).filter(|own| own.prefix_len() < 31);
+        let all =
+            hosts().flat_map(|(.., host)| &host.addresses).filter(|own| own.prefix_len() < own.max_prefix_len() - 1);
         let all: BTreeSet<_> = all.map(|own| own.trunc().to_string()).collect();
         let all = Vec::from_iter(all).join(", ");
         return Err(field("at", format!("{at} is no address for a machine in the hosts' networks: {all}")));
@@ -241,8 +250,10 @@ fn hosts_for_address<'a>(forwards: &'a Forwards, observed: &'a Observed, at: Ipv
     Ok((asked, Vec::from_iter(warning)))
 }
 
-fn as_own_address(forwards: &Forwards, observed: &Observed, at: Ipv4Addr) -> Option<String> {
-    let owner = forwards.networks(observed).find(|(.., host)| host.addresses.iter().any(|own| own.addr() == at));
+fn as_own_address(forwards: &Forwards, observed: &Observed, at: IpAddr) -> Option<String> {
+    let owner = forwards
+        .networks(observed)
+        .find(|(.., host)| host.addresses.iter().any(|own| Some(own.addr()) == host.completed(at)));
     owner.map(|(_, node, _)| format!("{at} is an address of {node}"))
 }
 
@@ -251,7 +262,7 @@ pub(super) async fn lost_addresses(
     app: &App,
     caller: &Caller,
     former: Vec<Forward>,
-) -> Result<BTreeMap<Ipv4Addr, String>, Failure> {
+) -> Result<BTreeMap<IpAddr, String>, Failure> {
     let mut addresses: BTreeSet<_> = former.iter().filter_map(|forward| forward.at).collect();
     let (present, forwards) =
         app.consensus.read(move |view| Ok((view.forwards()?, Forwards::of(view, former)?))).await?;
@@ -278,28 +289,41 @@ fn hosts_for_ports<'a>(
     forward: &Forward,
 ) -> Result<Asked<'a>, Failure> {
     let all = forwards.networks(observed).flat_map(|(.., host)| &host.addresses).map(|own| own.addr());
-    let (open, closed): (Vec<_>, Vec<_>) = all.partition(|own| forward.opens(*own));
-    let closed = Vec::from_iter(closed.iter().map(Ipv4Addr::to_string)).join(", ");
+    let (open, mut closed): (Vec<_>, Vec<_>) = all.partition(|own| forward.opens(*own));
+    let has_ipv6 = open.iter().any(IpAddr::is_ipv6);
+    // Most forwards are meant for one family, so the other is named only if nothing else is left.
+    closed.retain(|own| open.is_empty() || (own.is_ipv4() && forward.admits(*own)));
+    let whole = if closed.iter().any(IpAddr::is_ipv4) { Default::default() } else { ipv6::ANYWHERE };
+    let closed = Vec::from_iter(closed.iter().map(IpAddr::to_string)).join(", ");
     let remedy =
-        "name the networks that may connect: net forward add … --from NETWORK; 0.0.0.0/0 is the whole internet";
+        format!("name the networks that may connect: net forward add … --from NETWORK; {whole} is the whole internet");
     if open.is_empty() && !closed.is_empty() {
-        return Err(conflict(ProblemCode::Invalid, format!("the hosts have only global addresses: {closed}"), remedy));
+        let detail = format!("it would stay closed at all addresses of the hosts: {closed}");
+        return Err(conflict(ProblemCode::Invalid, detail, remedy));
     }
-    let warning = (!closed.is_empty()).then(|| format!("it stays closed at the global addresses {closed}; {remedy}"));
+    let mut warnings = Vec::from_iter(
+        (!closed.is_empty()).then(|| format!("it stays closed at the global addresses {closed}; {remedy}")),
+    );
+    if open.is_empty() && forwards.networks(observed).next().is_some() {
+        warnings
+            .push("no host has an IPv4 address; for IPv6, run waifuctl net ipv6 on, and add it with --from".to_owned());
+    } else if forward.uses_ipv6() && !has_ipv6 {
+        warnings.push("no host has an IPv6 address yet".to_owned());
+    }
     let live = forwards.networks(observed).filter(|(id, ..)| observed.alive(*id).is_some());
-    Ok((live.map(|(id, name, _)| (id, name)).collect(), Vec::from_iter(warning)))
+    Ok((live.map(|(id, name, _)| (id, name)).collect(), warnings))
 }
 
 /// Within a batch, a host is first asked about the whole block of the ports. If that is free, its other forwards need no question.
 async fn ask_sparingly(app: &App, caller: &Caller, node: NodeId, query: ObstacleQuery) -> Option<ForwardObstacle> {
-    if let ObstacleQuery { ports: Some(Ports { outer, protocol, .. }), global, at: None } = query {
+    if let ObstacleQuery { ports: Some(Ports { outer, protocol, .. }), global, ipv6, at: None } = query {
         let block = PortRange { first: (outer.first & !BLOCK_MASK).max(1), last: outer.last | BLOCK_MASK };
         let ports = Ports { outer: block, protocol, inner: block };
         let is_free = || async move {
             let answer = ask(app, caller, node, ObstacleQuery { ports: Some(ports), ..query }).await;
             answer.is_some_and(|obstacle| obstacle.found.is_none())
         };
-        if shared_answers::once(Question::AreFree { node, ports, global }, is_free).await == Some(true) {
+        if shared_answers::once(Question::AreFree { node, ports, global, ipv6 }, is_free).await == Some(true) {
             return Some(ForwardObstacle { found: None });
         }
     }
@@ -315,11 +339,11 @@ async fn ask(app: &App, caller: &Caller, node: NodeId, query: ObstacleQuery) -> 
 }
 
 pub(crate) async fn own_obstacle(app: &App, caller: &Caller, query: ObstacleQuery) -> Result<ForwardObstacle, Failure> {
-    let ObstacleQuery { ports, global, at } = query;
+    let ObstacleQuery { ports, global, ipv6, at } = query;
     if ports.is_none() && at.is_none() {
         return Err(Failure::Query("give ports or at".to_owned()));
     }
-    let from = global.then(Default::default).into_iter().collect();
+    let from = global.then(Default::default).into_iter().chain(ipv6.then_some(ipv6::ANYWHERE)).collect();
     let forward = Forward { target: ForwardTarget::Labels(Default::default()), at, ports, from };
     let (actor, tried) = (caller.actor.clone(), forward.clone());
     propose::dry_run(&app.consensus, &caller.scope, move |view| view.try_grant(&actor, &tried)).await?;

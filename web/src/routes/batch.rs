@@ -16,7 +16,7 @@ use axum::{
 };
 use futures::future::join_all;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{collections::BTreeMap, net::IpAddr};
 use tokio::time::Instant;
 use tower::ServiceExt as _;
 use waifud_api::{
@@ -86,7 +86,7 @@ enum Effect {
     /// It adds a forward of these ports of the hosts.
     Ports(Ports),
     /// It adds a forward at this floating address.
-    Address(Ipv4Addr),
+    Address(IpAddr),
     /// Also the dry run for a VM, because the next one counts it.
     Any,
 }

@@ -24,9 +24,9 @@ async fn change(
     node: Option<NodeId>,
     KeyedJson { key, body }: KeyedJson<SettingsUpdate>,
 ) -> Result<Done<SettingsChange>, Failure> {
-    let SettingsUpdate { mut time_zone, running_only, overcommit_disk: disk, heal_after } = body;
+    let SettingsUpdate { mut time_zone, running_only, overcommit_disk: disk, heal_after, ipv6 } = body;
     time_zone.iter_mut().try_for_each(|zone| spell_zone(app, zone))?;
-    let value = SettingsChange { time_zone, running_only, disk, heal_after };
+    let value = SettingsChange { time_zone, running_only, disk, heal_after, ipv6 };
     let command = Command::Host(HostCommand::Configure(node, value.clone()));
     let done = caller.author(key).propose(&app.consensus, command).await?;
     Ok(Done { index: done.index, replayed: done.replayed, value })
@@ -39,7 +39,7 @@ pub(super) async fn show(_: Viewer, State(app): State<App>) -> Result<Json<Clust
     settings::of_cluster(&app).await.map(Json)
 }
 
-/// Change the cluster's time zone, when it replaces a lost replica, or how all its nodes promise more than they have.
+/// Change the cluster's time zone, whether VMs have IPv6, when it replaces a lost replica, or how all its nodes promise more than they have.
 #[utoipa::path(patch, path = "/api/v1/cluster/settings", tag = "cluster", operation_id = "set_cluster_settings",
     request_body = SettingsUpdate, responses((status = 200, body = ClusterSettings)))]
 pub(super) async fn of_cluster(

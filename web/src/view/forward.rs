@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::Ipv4Addr,
+    net::IpAddr,
 };
 use waifud_api::forward as wire;
 use waifud_common::shell::quote;
@@ -51,7 +51,7 @@ pub(crate) fn list(
 pub(crate) fn shown(
     forwards: &Forwards,
     forwarded: &Forwarded,
-    holders: &BTreeMap<Ipv4Addr, Holder>,
+    holders: &BTreeMap<IpAddr, Holder>,
     observed: &Observed,
     scope: &Scope,
 ) -> wire::Forward {
@@ -64,7 +64,7 @@ pub(crate) fn shown(
     let live = forwards.networks(observed).filter(|(id, ..)| observed.alive(*id).is_some() || holder == Some(*id));
     let addresses = live.flat_map(|(id, node, networks)| {
         let own = networks.addresses.iter().map(|own| own.addr()).filter(|own| forward.opens(*own));
-        let all = own.chain(forward.at.filter(|_| holder == Some(id)));
+        let all = own.chain(forward.at.filter(|_| holder == Some(id)).and_then(|at| networks.completed(at)));
         all.map(|address| wire::ForwardAddress { address, node: node.clone() })
     });
     let ready: BTreeSet<_> = forwarded.ready(observed).iter().map(|vm| vm.id).collect();

@@ -10,15 +10,16 @@ use waifud_consensus::{
     state::{ReadError, View},
 };
 use waifud_control::error::{ControlError, Missing};
-use waifud_model::{mesh::NetPeer, name::PeerName, network, node::Node, scope::Scope};
+use waifud_model::{ipv6::Prefix, mesh::NetPeer, name::PeerName, network, node::Node, scope::Scope};
 
 pub(crate) async fn net(consensus: &Handle, scope: &Scope) -> Result<wire::Net, Failure> {
-    let (cluster, nodes, mut foreign) =
-        consensus.read(|view| Ok((view.cluster()?, view.hosts()?, view.foreign_addresses()?))).await?;
+    let (cluster, ipv6, nodes, mut foreign) =
+        consensus.read(|view| Ok((view.cluster()?, view.ipv6()?, view.hosts()?, view.foreign_addresses()?))).await?;
     foreign.retain(|_, _| scope.is_whole());
     let cluster = cluster.ok_or(ControlError::NotInitialised)?;
     Ok(wire::Net {
         cidr: cluster.cidr,
+        ipv6: ipv6.map(Prefix::whole),
         peers_subnet: network::peer_subnet(cluster.cidr, cluster.subnet_prefix),
         domain: DOMAIN.to_owned(),
         nodes: nodes.into_iter().map(|node| node_net(foreign.remove(&node.id).unwrap_or_default(), node)).collect(),

@@ -16,6 +16,7 @@ use waifud_model::{
     cluster_settings::ClusterSettings,
     firewall::{Decision, Knock, Outside, Reason, spelled},
     forward::{Forward, ForwardTarget},
+    ipv6::{self, Family},
     mesh::NetPeer,
     node::Node,
     observed::VmState,
@@ -29,6 +30,8 @@ const FROM_NODE: &str = "connections that a node opens always pass";
 /// All that an answer is made from.
 struct World {
     seen: Seen,
+    /// IPv6 if an end was given by such an address.
+    family: Family,
     scope: Scope,
     observed: Arc<Observed>,
     level: u32,
@@ -61,9 +64,21 @@ fn provided(check: NetCheck, condition: Option<String>) -> NetCheck {
 
 pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Result<NetCheck, Failure> {
     let (seen, own_scope, observed) = (Seen::read(app, scope).await?, scope.clone(), app.observed());
+    let addresses = Vec::from_iter([&query.from, &query.to].into_iter().filter_map(|end| end.parse::<IpAddr>().ok()));
+    let wrong = |why: &str| Failure::from(ControlError::Field { field: "to", why: why.to_owned() });
+    let family = match (addresses.iter().any(IpAddr::is_ipv6), seen.policy.ipv6) {
+        (false, _) => Family::V4,
+        _ if addresses.iter().any(IpAddr::is_ipv4) => return Err(wrong("one end has IPv4 and the other IPv6")),
+        (true, Some(prefix)) => Family::V6(prefix),
+        (true, None) => {
+            let (note, command) = (Some("to switch it on".to_owned()), Some("waifuctl net ipv6 on".to_owned()));
+            return Ok(NetCheck { note, command, ..no("IPv6 is switched off") });
+        }
+    };
     let world = app.consensus.read(move |view| {
         Ok(World {
             seen,
+            family,
             scope: own_scope,
             observed,
             level: view.level()?,
@@ -87,7 +102,7 @@ pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Res
         None => world.direct(&from, &to, query.port),
     };
     let Some(mut check) = check else {
-        return Err(ControlError::Field { field: "to", why: "at least one end must be a VM".to_owned() }.into());
+        return Err(wrong("at least one end must be a VM"));
     };
     nodes.extend([&from, &to].into_iter().filter_map(|end| match end {
         End::Vm(vm) => Some(vm.node),
@@ -100,6 +115,13 @@ pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Res
     {
         check = provided(check, Some(format!("{} takes the address {address}", vm.name)));
     }
+    for end in [&from, &to].into_iter().filter(|_| family != Family::V4) {
+        if let End::Vm(vm) = end
+            && world.observed.seen(vm.node).and_then(|owner| owner.ipv6_of(vm.id)).is_none()
+        {
+            check = provided(check, Some(format!("{} takes its IPv6 address", vm.name)));
+        }
+    }
     if let Some(note) = behind(app, Some(&nodes)).await? {
         check = NetCheck { note: Some(note), command: None, ..check };
         check = provided(check, Some("the hosts on its way are up".to_owned()));
@@ -108,10 +130,21 @@ pub(crate) async fn check(app: &App, scope: &Scope, query: NetCheckQuery) -> Res
 }
 
 impl World {
+    fn address(&self, vm: &Vm) -> IpAddr {
+        self.family.address(vm.ip)
+    }
+
+    /// The node's recorded address, or another one if that is not of the family.
+    fn advertised(&self, node: &Node) -> Option<IpAddr> {
+        let others = self.observed.seen(node.id).into_iter().flat_map(|seen| seen.addresses.iter().flatten().copied());
+        let recorded = node.advertise.ip().to_canonical();
+        [recorded].into_iter().chain(others).find(|address| self.family.has(*address))
+    }
+
     /// What arrives at the VMs of a forward, if it takes this connection.
     fn inner(&self, forward: &Forward, to: &End, knock: Knock) -> Option<Knock> {
         let is_there = match to {
-            End::Address(address) => forward.at == Some(*address) && forward.target != ForwardTarget::Cluster,
+            End::Address(address) => self.floats_at(forward, *address) && forward.target != ForwardTarget::Cluster,
             End::Node(node, named) => !node.is_witness() && self.is_opened(forward, node, *named),
             End::Vm(_) => false,
         };
@@ -126,9 +159,9 @@ impl World {
     fn forwarded(&self, from: &End, to: &End, forward: &Forward, knock: Knock) -> NetCheck {
         let opening = forward.opening();
         let client = match from {
-            End::Vm(from) => Some(from.ip),
+            End::Vm(from) => Some(self.address(from)),
             End::Address(address) => Some(*address),
-            End::Node(node, named) => named.or_else(|| advertised(node)),
+            End::Node(node, named) => named.or_else(|| self.advertised(node)),
         };
         let to_vm = |vm: &Vm| -> Option<NetCheck> {
             let check = match from {
@@ -138,9 +171,8 @@ impl World {
                 _ if matches!(to, End::Address(at) if !self.is_held(*at)) => no("no live host can hold that address"),
                 _ if let Some(off) = self.is_off(vm) => no(off),
                 End::Node(node, _) if self.is_at(node, to) => yes(FROM_NODE),
-                _ if let Some(client) = client.filter(|_| !self.settings.passes_rules(forward, self.level)) => {
-                    self.by_rules((&End::Address(client), client), (&End::Vm(vm.clone().into()), vm.ip), knock)
-                }
+                _ if let Some(client) = client.filter(|_| !self.settings.passes_rules(forward, self.level)) => self
+                    .by_rules((&End::Address(client), client), (&End::Vm(vm.clone().into()), self.address(vm)), knock),
                 _ => yes("it admits that address, whatever the rules allow"),
             };
             Some(NetCheck { reason: format!("the forward {opening} leads to {}; {}", vm.name, check.reason), ..check })
@@ -168,7 +200,10 @@ impl World {
     fn is_at(&self, node: &Node, end: &End) -> bool {
         match end {
             End::Node(own, _) => own.id == node.id,
-            End::Address(floating) => self.observed.seen(node.id).is_some_and(|seen| seen.holds(*floating)),
+            End::Address(floating) => self
+                .observed
+                .seen(node.id)
+                .is_some_and(|seen| [*floating].into_iter().chain(ipv6::suffix(*floating)).any(|at| seen.holds(at))),
             End::Vm(_) => false,
         }
     }
@@ -189,10 +224,10 @@ impl World {
             }
             (End::Node(..), End::Vm(_)) => yes(FROM_NODE),
             (End::Vm(vm), End::Node(node, address)) => self.towards_node(vm, node, *address, knock),
-            (End::Vm(vm), End::Vm(other)) => self.by_rules((from, vm.ip), (to, other.ip), knock),
+            (End::Vm(vm), End::Vm(other)) => self.by_rules((from, self.address(vm)), (to, self.address(other)), knock),
             (End::Vm(vm), End::Address(address)) => self.towards_outside(vm, *address, knock),
             (End::Address(address), End::Vm(vm)) => match self.way_in(*address, vm) {
-                Ok(condition) => provided(self.by_rules((from, *address), (to, vm.ip), knock), condition),
+                Ok(condition) => provided(self.by_rules((from, *address), (to, self.address(vm)), knock), condition),
                 Err(why) => NetCheck { note: Some(self.other_way_in(vm)), ..no(why) },
             },
             _ => return None,
@@ -209,7 +244,7 @@ impl World {
         })
     }
 
-    fn by_rules(&self, (from, source): (&End, Ipv4Addr), (to, target): (&End, Ipv4Addr), knock: Knock) -> NetCheck {
+    fn by_rules(&self, (from, source): (&End, IpAddr), (to, target): (&End, IpAddr), knock: Knock) -> NetCheck {
         let reason = match self.seen.policy.decide(source, target, knock) {
             Decision::Passes(openings) => {
                 let rules = openings.iter().filter(|opening| opening.is_rule).map(|rule| format!("\"{rule}\""));
@@ -295,8 +330,4 @@ fn limited(vm: &impl std::fmt::Display, outside: Outside) -> String {
 /// Whether a shell reads it as it is.
 fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "=,._-/".contains(c))
-}
-
-fn advertised(node: &Node) -> Option<Ipv4Addr> {
-    if let IpAddr::V4(own) = node.advertise.ip().to_canonical() { Some(own) } else { None }
 }

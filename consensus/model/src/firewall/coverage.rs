@@ -2,7 +2,7 @@
 
 use super::{Allow, Knock, Rule, Service, Source};
 use crate::{forward::Ports, labels::Labels};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use std::collections::BTreeMap;
 
 /// Rules by the first label of their targets, to ask about many VMs without trying every rule for each.
@@ -35,10 +35,10 @@ impl Service {
     }
 
     /// Whether `offered` together admit all of these ports from all of a network.
-    pub fn is_covered(self, from: Ipv4Net, offered: &[(Self, Ipv4Net)]) -> bool {
+    pub fn is_covered(self, from: IpNet, offered: &[(Self, IpNet)]) -> bool {
         let is_admitted = |fits: &dyn Fn(Self) -> bool| {
             let networks = offered.iter().filter(|(ports, _)| fits(*ports)).map(|(_, network)| *network);
-            Ipv4Net::aggregate(&networks.collect()).iter().any(|network| network.contains(&from))
+            IpNet::aggregate(&networks.collect()).iter().any(|network| network.contains(&from))
         };
         let Self::Ports(range, protocol) = self else { return is_admitted(&|ports| ports == Self::All) };
         // A gap can begin only at the first port, or after the end of a range.
@@ -52,7 +52,7 @@ impl Service {
 
     /// Whether the rules close a VM with these labels, and do not admit everyone to these ports.
     pub fn is_closed(self, labels: &Labels, rules: &[Rule]) -> bool {
-        allowing(rules, labels).next().is_some() && !self.is_covered(Ipv4Net::default(), &networks(rules, labels))
+        allowing(rules, labels).next().is_some() && !self.is_covered(IpNet::default(), &networks(rules, labels))
     }
 }
 
@@ -72,7 +72,7 @@ impl Allow {
         let wider = allowing(rules, &self.to).filter(
             |allow| matches!(&allow.from, Source::Labels(other) if own.contains_all(other) && has_exceptions(other)),
         );
-        let all = Ipv4Net::default();
+        let all = IpNet::default();
         !self.ports.is_covered(all, &Vec::from_iter(wider.map(|allow| (allow.ports, all))))
     }
 }
@@ -85,7 +85,7 @@ fn allowing<'a>(rules: &'a [Rule], labels: &'a Labels) -> impl Iterator<Item = &
     })
 }
 
-fn networks(rules: &[Rule], labels: &Labels) -> Vec<(Service, Ipv4Net)> {
+fn networks(rules: &[Rule], labels: &Labels) -> Vec<(Service, IpNet)> {
     let of_network = |allow: &Allow| match allow.from {
         Source::Network(network) => Some((allow.ports, network)),
         Source::Labels(_) => None,

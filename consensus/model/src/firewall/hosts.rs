@@ -3,10 +3,16 @@
 //! Addresses and servers are observed, and travel by gossip. Only the exceptions are in the state, since feature level 5.
 
 use super::{Knock, spelled};
-use crate::{forward::Protocol, ids::VmId, labels::Labels, vm::Vm};
-use ipnet::Ipv4Net;
+use crate::{forward::Protocol, ids::VmId, ipv6::Prefix, labels::Labels, vm::Vm};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, net::Ipv4Addr, ops::RangeInclusive, str::FromStr};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, Ipv4Addr},
+    ops::RangeInclusive,
+    str::FromStr,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -46,10 +52,12 @@ pub struct StorageAccess {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Closed {
     /// The addresses of all nodes, with their gateways.
-    pub nodes: BTreeSet<Ipv4Addr>,
+    pub nodes: BTreeSet<IpAddr>,
     pub servers: BTreeSet<Server>,
     /// The guests that may use a server's ports, even if it is a node.
     pub opened: BTreeSet<(Ipv4Addr, Server)>,
+    /// Without it, all of IPv6 is closed.
+    pub ipv6: Option<Prefix>,
 }
 
 /// What a host reports of the way between its guests and the outside.
@@ -57,7 +65,8 @@ pub struct Closed {
 #[serde(default)]
 pub struct Borders {
     /// Its settings of these names.
-    pub closed: Vec<Ipv4Net>,
+    pub closed: Vec<IpNet>,
+    pub open_ipv6: Vec<Ipv6Net>,
     pub no_masquerade: Vec<Ipv4Net>,
     pub tailscale: bool,
     /// The servers of its own pools, and those of the targets as it mounts them.
@@ -65,7 +74,7 @@ pub struct Borders {
     /// The servers whose ports it has closed.
     pub closed_servers: BTreeSet<Server>,
     /// The addresses that it closes although no node reports them now, as those of a node that is off or behind NAT.
-    pub other_nodes: BTreeSet<Ipv4Addr>,
+    pub other_nodes: BTreeSet<IpAddr>,
 }
 
 impl ServerKind {
@@ -76,6 +85,12 @@ impl ServerKind {
             Self::Nfs => [111..=111, 2049..=2049, 20048..=20048],
             Self::Ceph => [3300..=3300, 6789..=6789, 6800..=7300],
         }
+    }
+
+    /// The ports that are closed at all IPv6 addresses, because nothing tells which of those a server has. Ceph's range is used
+    /// by other programs too, so it stays open unless the address [is near](crate::ipv6::near).
+    pub fn ports_in_ipv6(is_near: bool) -> impl Iterator<Item = RangeInclusive<u16>> {
+        [Self::Nfs, Self::Ceph].into_iter().flat_map(Self::ports).filter(move |ports| is_near || ports.len() == 1)
     }
 }
 

@@ -7,17 +7,20 @@
 //! | `isolate KEY` | VMs with different values | name a value of the key as their source |
 //! | `outside` | a VM and what that setting closes | have labels as their source; and `also_reaches` |
 //! | closed | anyone and a VM that a rule allows something to | all rules |
+//!
+//! VMs are listed by their IPv4 addresses, which stand for both families.
 
 use super::{Allow, Knock, Outside, Rule, Service, Source, spelled};
 use crate::{
+    ipv6::{self, Prefix},
     labels::Labels,
     vm::{Mac, Vm},
 };
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
 };
 
 type Addresses = BTreeSet<Ipv4Addr>;
@@ -41,6 +44,22 @@ pub struct Policy {
     /// The VMs of each list of labels in the rules, by its text. That of a source begins with `from`, and it has no passive VMs.
     pub selections: BTreeMap<String, Addresses>,
     pub barriers: Vec<Barrier>,
+    /// None while IPv6 is switched off.
+    pub ipv6: Option<Prefix>,
+}
+
+/// An address, and the one of IPv4 that a VM would have with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct End(IpAddr, Option<Ipv4Addr>);
+
+impl End {
+    fn is_in(self, network: &IpNet) -> bool {
+        network.contains(&self.0) || self.1.is_some_and(|ip| network.contains(&IpAddr::V4(ip)))
+    }
+
+    fn is_of(self, vms: &Addresses) -> bool {
+        self.1.is_some_and(|ip| vms.contains(&ip))
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +89,7 @@ pub enum Between {
     /// Any two VMs with different numbers.
     Groups(BTreeMap<Ipv4Addr, usize>),
     /// From these VMs to these networks.
-    From(Addresses, Vec<Ipv4Net>),
+    From(Addresses, Vec<IpNet>),
     To(Addresses),
 }
 
@@ -79,7 +98,7 @@ pub enum Between {
 pub struct Opening {
     pub to: String,
     pub ports: Service,
-    pub from: Result<String, Ipv4Net>,
+    pub from: Result<String, IpNet>,
     /// False for the setting `also_reaches` of its sources.
     pub is_rule: bool,
 }
@@ -93,7 +112,7 @@ pub enum Decision<'a> {
 
 impl Policy {
     /// Of several VMs with one address, the first counts. `hosts` are the networks of all hosts.
-    pub fn new<'a>(rules: &[Rule], vms: impl IntoIterator<Item = &'a Vm>, hosts: &[Ipv4Net]) -> Self {
+    pub fn new<'a>(rules: &[Rule], vms: impl IntoIterator<Item = &'a Vm>, hosts: &[IpNet]) -> Self {
         let mut known = Addresses::new();
         let vms: Vec<_> = vms.into_iter().filter(|vm| known.insert(vm.ip)).collect();
         let mut by_label = BTreeMap::<_, Vec<_>>::new();
@@ -148,9 +167,9 @@ impl Policy {
                 openings: openings(&|from| from.get(key).is_some()),
             });
         }
-        let near = near().chain(hosts.iter().map(Ipv4Net::trunc)).collect();
-        for (outside, to) in [(Outside::Internet, Ipv4Net::aggregate(&near)), (Outside::None, vec![Ipv4Net::default()])]
-        {
+        let near = near().chain(hosts.iter().map(IpNet::trunc)).collect();
+        let all = vec![IpNet::default(), ipv6::ANYWHERE];
+        for (outside, to) in [(Outside::Internet, IpNet::aggregate(&near)), (Outside::None, all)] {
             let from = vms.iter().filter(|vm| vm.spec.outside == outside).map(|vm| vm.ip);
             let between = Between::From(from.collect(), to);
             let by_setting = by_setting.iter().filter(|_| outside == Outside::Internet).cloned();
@@ -164,11 +183,12 @@ impl Policy {
         barriers.retain(|barrier| !barrier.between.is_empty());
         let guarded = vms.iter().filter(|vm| barriers.iter().any(|barrier| barrier.between.has(vm.ip)));
         let guests = guarded.map(|vm| (vm.ip, Guest { mac: vm.mac, outside: vm.spec.outside })).collect();
-        Self { guests, selections, barriers }
+        Self { guests, selections, barriers, ipv6: None }
     }
 
     /// Whether a connection passes, unless a node opens it or a forward names its network: those always do.
-    pub fn decide(&self, from: Ipv4Addr, to: Ipv4Addr, knock: Knock) -> Decision<'_> {
+    pub fn decide(&self, from: IpAddr, to: IpAddr, knock: Knock) -> Decision<'_> {
+        let (from, to) = (self.end(from), self.end(to));
         let mut needed = Vec::new();
         for barrier in self.between(from, to) {
             match self.openings(barrier, from, to).find(|opening| opening.ports.admits(knock)) {
@@ -182,6 +202,7 @@ impl Policy {
 
     /// The ports that pass from one address to another.
     pub fn services(&self, from: Ipv4Addr, to: Ipv4Addr) -> BTreeSet<Service> {
+        let (from, to) = (self.end(from.into()), self.end(to.into()));
         self.between(from, to).fold([Service::All].into(), |passed: BTreeSet<_>, barrier| {
             let open: BTreeSet<_> = self.openings(barrier, from, to).map(|opening| opening.ports).collect();
             let both = passed.iter().flat_map(|passed| open.iter().filter_map(|open| common(*passed, *open)));
@@ -201,18 +222,25 @@ impl Policy {
     }
 
     /// Whether a network is closed to VMs with `outside: internet` even if no host is in it.
-    pub fn is_near(network: Ipv4Net) -> bool {
+    pub fn is_near(network: IpNet) -> bool {
         near().any(|near| near.contains(&network))
     }
 
-    fn between(&self, from: Ipv4Addr, to: Ipv4Addr) -> impl Iterator<Item = &Barrier> {
+    fn end(&self, address: IpAddr) -> End {
+        match address {
+            IpAddr::V4(ip) => End(address, Some(ip)),
+            IpAddr::V6(ip) => End(address, self.ipv6.and_then(|prefix| prefix.ipv4(ip))),
+        }
+    }
+
+    fn between(&self, from: End, to: End) -> impl Iterator<Item = &Barrier> {
         self.barriers.iter().filter(move |barrier| from != to && barrier.between.separates(from, to))
     }
 
-    fn openings<'a>(&'a self, barrier: &'a Barrier, from: Ipv4Addr, to: Ipv4Addr) -> impl Iterator<Item = &'a Opening> {
-        let has = |labels: &String, ip| self.selections.get(labels).is_some_and(|vms| vms.contains(&ip));
+    fn openings<'a>(&'a self, barrier: &'a Barrier, from: End, to: End) -> impl Iterator<Item = &'a Opening> {
+        let has = |labels: &String, end: End| self.selections.get(labels).is_some_and(|vms| end.is_of(vms));
         barrier.openings.iter().filter(move |opening| {
-            has(&opening.to, to) && opening.from.as_ref().map_or_else(|net| net.contains(&from), |vms| has(vms, from))
+            has(&opening.to, to) && opening.from.as_ref().map_or_else(|net| from.is_in(net), |vms| has(vms, from))
         })
     }
 }
@@ -221,10 +249,12 @@ fn source_key(labels: &Labels) -> String {
     format!("from {}", spelled(labels))
 }
 
-fn near() -> impl Iterator<Item = Ipv4Net> {
+fn near() -> impl Iterator<Item = IpNet> {
     NEAR.into_iter()
         .map(|(address, prefix)| Ipv4Net::new_assert(address.into(), prefix))
         .chain([crate::network::TAILNET])
+        .map(IpNet::V4)
+        .chain(ipv6::NOT_GLOBAL)
 }
 
 fn common(one: Service, other: Service) -> Option<Service> {
@@ -252,11 +282,14 @@ impl Between {
         }
     }
 
-    fn separates(&self, from: Ipv4Addr, to: Ipv4Addr) -> bool {
+    fn separates(&self, from: End, to: End) -> bool {
         match self {
-            Self::Groups(vms) => vms.get(&from).zip(vms.get(&to)).is_some_and(|(one, other)| one != other),
-            Self::From(vms, networks) => vms.contains(&from) && networks.iter().any(|network| network.contains(&to)),
-            Self::To(vms) => vms.contains(&to),
+            Self::Groups(vms) => {
+                let group = |end: End| vms.get(&end.1?);
+                group(from).zip(group(to)).is_some_and(|(one, other)| one != other)
+            }
+            Self::From(vms, networks) => from.is_of(vms) && networks.iter().any(|network| to.is_in(network)),
+            Self::To(vms) => to.is_of(vms),
         }
     }
 }

@@ -69,7 +69,8 @@ fn packet_needs_an_opening_in_each_barrier() {
         10.1.0.9: 80-90/tcp,5432/tcp all all all all all all all all all all
     "#]]
     .assert_eq(&all[..8].iter().map(row).collect::<String>());
-    let decide = |from: usize, knock: &str| match policy.decide(all[from], all[0], knock.parse().unwrap()) {
+    let decide = |from: usize, knock: &str| match policy.decide(all[from].into(), all[0].into(), knock.parse().unwrap())
+    {
         Decision::Passes(rules) => Ok(Vec::from_iter(rules.iter().map(ToString::to_string)).join("; ")),
         Decision::Refused(reason) => Err(reason.clone()),
     };
@@ -88,7 +89,9 @@ fn passive_vm_is_closed_and_isolated_but_no_source() {
     vms[1].spec.passive = true;
     let policy =
         Policy::new(&[allow("app=db", "5432", "app=db"), vec![Rule::Isolate("team".into())]].concat(), &vms, &[]);
-    let decide = |from: usize, to: usize, port: &str| policy.decide(vms[from].ip, vms[to].ip, port.parse().unwrap());
+    let decide = |from: usize, to: usize, port: &str| {
+        policy.decide(vms[from].ip.into(), vms[to].ip.into(), port.parse().unwrap())
+    };
     assert!(matches!(decide(0, 1, "5432"), Decision::Passes(_)));
     assert_eq!(decide(1, 0, "5432"), Decision::Refused(&Reason::Closed));
     assert_eq!(decide(0, 1, "22"), Decision::Refused(&Reason::Closed));
@@ -99,7 +102,7 @@ fn passive_vm_is_closed_and_isolated_but_no_source() {
 fn ambiguous_sources_and_ports_are_refused() {
     let read = |text| Source::list(text).map(|all| Vec::from_iter(all.iter().map(Source::to_string)).join(" | "));
     assert_eq!(read("env=prod, 10.1.0.7/24,app=web,10.2.0.1").unwrap(), "app=web,env=prod | 10.1.0.0/24 | 10.2.0.1/32");
-    for text in ["", "web-1", "app=web,app=api", "::1", "app=web,"] {
+    for text in ["", "web-1", "app=web,app=api", "fd00::/129", "app=web,"] {
         assert!(read(text).is_err(), "{text}");
     }
     for text in ["8080:80", "0", "http", "1/sctp"] {

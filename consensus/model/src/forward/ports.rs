@@ -2,7 +2,7 @@
 
 use super::Forward;
 use serde::{Deserialize, Serialize};
-use std::{fmt, net::Ipv4Addr, str::FromStr};
+use std::{fmt, net::IpAddr, str::FromStr};
 
 /// The most ports of a range that leads to other numbers. The packet filter needs an entry for each.
 const SHIFTED_MAX: u16 = 1000;
@@ -35,7 +35,7 @@ pub struct Ports {
 #[serde(try_from = "String", into = "String")]
 pub enum Grant {
     Ports(PortRange),
-    Address(Ipv4Addr),
+    Address(IpAddr),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -105,7 +105,7 @@ impl FromStr for Ports {
     fn from_str(text: &str) -> Result<Self, PortsError> {
         let (ranges, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let (outer, inner) = ranges.split_once(':').unwrap_or((ranges, ranges));
-        if outer.parse::<Ipv4Addr>().is_ok() {
+        if outer.parse::<IpAddr>().is_ok() || outer.starts_with('[') {
             return Err(PortsError::WithAddress);
         }
         let outer: PortRange = outer.parse()?;

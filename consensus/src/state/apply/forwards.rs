@@ -72,8 +72,8 @@ pub(super) fn give(work: &mut Work<'_>, forwards: &[Forward], vm: VmId) -> Resul
     let present = work.view.forwards()?;
     let nodes = work.view.nodes_brief()?;
     let is_free = |forward: &&Forward| {
-        let is_of_node = |at| nodes.iter().any(|node| node.advertise.ip().to_canonical() == at);
-        !forward.at.is_some_and(is_of_node) && !present.iter().any(|other| other.overlaps(forward))
+        let is_of_node = nodes.iter().any(|node| forward.may_be_at(node.advertise.ip().to_canonical()));
+        !is_of_node && !present.iter().any(|other| other.overlaps(forward))
     };
     let mut free = forwards.iter().filter(is_free);
     free.try_for_each(|forward| put(work, &Forward { target: ForwardTarget::Vm(vm), ..forward.clone() }))

@@ -61,7 +61,9 @@ fn configure(work: &mut Work<'_>, only: Option<NodeId>, change: &SettingsChange)
     if only.is_none() {
         let changes = differences(old.overcommit).diff("time_zone", &old.time_zone, &time_zone);
         let (before, heal_after) = (with_unit(old.heal_after()), change.heal_after.or(old.heal_after));
-        let new = ClusterSettings { time_zone, overcommit: change.applied(old.overcommit), heal_after, ..old };
+        let ipv6 = change.ipv6.unwrap_or(old.ipv6);
+        let changes = changes.diff("ipv6", &old.ipv6, &ipv6);
+        let new = ClusterSettings { time_zone, overcommit: change.applied(old.overcommit), heal_after, ipv6, ..old };
         let changes = changes.diff("heal_after", &before, &with_unit(new.heal_after()));
         rows::named::put(work.db, &new)?;
         work.events.add(Subject::Cluster, EventKind::Changed, changes)?;

@@ -1,8 +1,10 @@
 //! Who may change the firewall. Its rules make labels rights, so a token with a scope changes no rule, and not every label.
 
 use super::{super::view::View, RuleError, bad, permissions::Permissions};
+use ipnet::IpNet;
 use waifud_model::{
     firewall::{Allow, Rule, RuleCommand, Source, StorageAccess, StorageClient, spelled},
+    ipv6::Prefix,
     labels::{self, Labels},
     limits::TokenLimits,
     network,
@@ -100,8 +102,16 @@ fn check(view: View<'_>, rule: &Rule) -> Result<(), RuleError> {
         Source::Network(network) => network,
     };
     let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
-    let of_laptops = network::peer_subnet(cluster.cidr, cluster.subnet_prefix).is_some_and(|all| all.contains(network));
-    if cluster.cidr.contains(network) && *network != cluster.cidr && !of_laptops {
+    let names_vms = match network {
+        IpNet::V4(network) => {
+            let laptops = network::peer_subnet(cluster.cidr, cluster.subnet_prefix);
+            cluster.cidr.contains(network)
+                && *network != cluster.cidr
+                && laptops.is_none_or(|all| !all.contains(network))
+        }
+        IpNet::V6(network) => Prefix::of(cluster.id).whole().contains(network) && network.prefix_len() > 64,
+    };
+    if names_vms {
         bad("from", format!("{network} is in the VMs' own range, whose addresses are reused; name VMs by a label"))?;
     }
     Ok(())

@@ -1,10 +1,11 @@
 //! Rules for forwards. A token with a scope may forward what it lists, and only to its own VMs.
 
 use super::{super::view::View, RuleError, bad, permissions::Permissions, vms};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use waifud_model::{
-    forward::{Forward, ForwardTarget, Grant},
+    forward::{Forward, ForwardTarget, Grant, is_global},
     ids::ForwardId,
+    ipv6::{self, Prefix},
     labels::Labels,
     reject::Reject,
     scope::Scope,
@@ -34,7 +35,7 @@ pub(in crate::state) fn may_add(
             bad("vm", format!("a forward needs the cluster's card; {remedy}"))?;
         }
     }
-    forward.at.map_or(Ok(()), |at| can_float(view, at))?;
+    forward.at.map_or(Ok(()), |at| can_float(view, forward, at))?;
     let overlapping = view.forwards_overlapping(forward)?;
     let old = overlapping.iter().find(|old| old.opening() == forward.opening());
     let may_replace = match old.map(|old| may_manage(view, caller, old, new_vm)) {
@@ -131,6 +132,12 @@ pub(super) fn may_join(
 fn check_values(forward: &Forward) -> Result<(), Reject> {
     match (&forward.target, forward.at, forward.ports) {
         (ForwardTarget::Cluster, None, _) => bad("at", "the cluster needs a floating address"),
+        (ForwardTarget::Cluster, Some(at), _) if ipv6::is_suffix(at) => {
+            bad("at", "the cluster's address is in its certificate, so it cannot follow a prefix; give all of it")
+        }
+        (_, Some(at), _) if !forward.from.is_empty() && !forward.names_clients_of(at) => {
+            bad("from", format!("none of these networks can reach {at}, because IPv4 and IPv6 do not mix"))
+        }
         (_, None, None) => bad("ports", "give ports such as 8080:80, or a floating address to give all of it to a VM"),
         (ForwardTarget::Labels(_) | ForwardTarget::Cluster, _, None) => {
             bad("ports", "only a single VM can have a whole address; give ports")
@@ -141,14 +148,27 @@ fn check_values(forward: &Forward) -> Result<(), Reject> {
     }
 }
 
-fn can_float(view: View<'_>, at: Ipv4Addr) -> Result<(), RuleError> {
+fn can_float(view: View<'_>, forward: &Forward, at: IpAddr) -> Result<(), RuleError> {
     let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
-    let why = if at.is_loopback() || at.is_link_local() || at.octets()[0] == 0 || at.octets()[0] >= 224 {
+    let (is_of_lan, is_of_vms) = match at {
+        IpAddr::V4(at) => (!at.is_link_local() && (1..224).contains(&at.octets()[0]), cluster.cidr.contains(&at)),
+        IpAddr::V6(ip) => (
+            (is_global(at) || ip.is_unique_local()) && !ip.is_unspecified() && ip.to_ipv4_mapped().is_none(),
+            Prefix::of(cluster.id).whole().contains(&ip),
+        ),
+    };
+    let others = if at.is_ipv6() { view.forwards()? } else { Vec::new() };
+    let twin = |other: &Forward| other.at.filter(|its| *its != at && (other.may_be_at(at) || forward.may_be_at(*its)));
+    let why = if at.is_loopback() || !is_of_lan {
         "is no address of a LAN".to_owned()
-    } else if cluster.cidr.contains(&at) {
+    } else if is_of_vms {
         "is of the VMs' own range; take a free address of the hosts' LAN".to_owned()
-    } else if let Some(node) = view.nodes_brief()?.iter().find(|node| node.advertise.ip().to_canonical() == at) {
+    } else if let Some(node) =
+        view.nodes_brief()?.iter().find(|node| forward.may_be_at(node.advertise.ip().to_canonical()))
+    {
         format!("is the address of {}; take a free one, or none for the addresses of all hosts", node.name)
+    } else if let Some(twin) = others.iter().find_map(twin) {
+        format!("may be the same address as {twin}, which has a forward; write it like that, or take another one")
     } else {
         return Ok(());
     };
@@ -166,7 +186,7 @@ pub(super) fn has_none(view: View<'_>, vm: &Vm) -> Result<(), RuleError> {
 /// Refuses a floating address as that of a node.
 pub(super) fn is_not_floating(view: View<'_>, advertise: SocketAddr) -> Result<(), RuleError> {
     let ip = advertise.ip().to_canonical();
-    if view.forwards()?.iter().any(|forward| forward.at.map(IpAddr::V4) == Some(ip)) {
+    if view.forwards()?.iter().any(|forward| forward.may_be_at(ip)) {
         bad("advertise", format!("{ip} is a floating address of the cluster; a node needs an address of its own"))?;
     }
     Ok(())

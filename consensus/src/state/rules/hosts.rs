@@ -65,6 +65,9 @@ pub(in crate::state) fn may_configure(
     if change.heal_after.is_some_and(|seconds| only.is_some() || !HEAL_AFTER_RANGE.contains(&seconds)) {
         bad("heal_after", "give a time from 30s to 30d, for the whole cluster")?;
     }
+    if change.ipv6.is_some() && only.is_some() {
+        bad("ipv6", "it is switched for the whole cluster")?;
+    }
     let nodes = only.map_or_else(|| Ok(view.nodes()?), |id| nodes::find(view, id).map(|node| vec![node]))?;
     // After that, no start would be refused.
     for node in nodes.iter().filter(|node| node.host.overcommit.running_only && change.running_only == Some(false)) {

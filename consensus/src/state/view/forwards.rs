@@ -5,8 +5,8 @@ use super::{
     super::rows::{Cells, named},
     ReadError, View,
 };
-use std::net::Ipv4Addr;
-use waifud_model::forward::{Forward, PortRange};
+use std::net::IpAddr;
+use waifud_model::forward::{Forward, PortRange, before_port};
 
 impl View<'_> {
     /// All forwards, sorted by address and port.
@@ -15,7 +15,7 @@ impl View<'_> {
     }
 
     /// The forwards at a floating address, in the same order.
-    pub fn forwards_at(&self, at: Ipv4Addr) -> Result<Vec<Forward>, ReadError> {
+    pub fn forwards_at(&self, at: IpAddr) -> Result<Vec<Forward>, ReadError> {
         self.forwards_near(Some(at), None)
     }
 
@@ -32,13 +32,13 @@ impl View<'_> {
     }
 
     /// At least the forwards that take one of these ports of an address. CAST reads the digits with which a text begins.
-    fn forwards_near(&self, at: Option<Ipv4Addr>, ports: Option<PortRange>) -> Result<Vec<Forward>, ReadError> {
+    fn forwards_near(&self, at: Option<IpAddr>, ports: Option<PortRange>) -> Result<Vec<Forward>, ReadError> {
         const SQL: &str = "SELECT record FROM forwards WHERE name = ?1 OR (
                 name >= ?2 AND name < ?2 || ':'
                 AND CAST(substr(name, ?3) AS INTEGER) <= ?5
                 AND CAST(substr(name, max(?3, instr(name, '-') + 1)) AS INTEGER) >= ?4
             ) ORDER BY name";
-        let address = at.map(|at| at.to_string());
+        let address = at.map(before_port);
         let prefix = address.as_ref().map(|address| format!("{address}:")).unwrap_or_default();
         let ports_begin = u8::try_from(prefix.len() + 1).unwrap_or(u8::MAX);
         let PortRange { first, last } = ports.unwrap_or(PortRange { first: 0, last: u16::MAX });

@@ -11,6 +11,7 @@ use std::{
 use waifud_model::{
     cluster_settings::ClusterSettings,
     ids::{NodeId, VmId},
+    ipv6::Prefix,
     network,
     node::Node,
     placement::Reserved,
@@ -21,6 +22,12 @@ use waifud_model::{
 impl View<'_> {
     pub fn settings(&self) -> Result<ClusterSettings, ReadError> {
         Ok(named::one(*self, "")?.unwrap_or_default())
+    }
+
+    /// The prefix of the VMs' IPv6 addresses; none while IPv6 is switched off.
+    pub fn ipv6(&self) -> Result<Option<Prefix>, ReadError> {
+        let cluster = if self.settings()?.ipv6 { self.cluster()? } else { None };
+        Ok(cluster.map(|cluster| Prefix::of(cluster.id)))
     }
 
     /// The resources that are allocated to a node's VMs. VMs being deleted count until they are gone.

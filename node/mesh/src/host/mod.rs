@@ -124,7 +124,7 @@ pub(crate) async fn delete_link(name: &str) -> Result<(), HostError> {
     }
 }
 
-const SYSCTLS: [(&str, &str, &str); 5] = [
+const SYSCTLS: [(&str, &str, &str); 7] = [
     // Replies from 169.254.169.254 arrive on this interface, but the main table has another route there, or none.
     // WireGuard itself checks the source of every packet, which is stricter than this filter.
     ("ipv4", "rp_filter", "0"),
@@ -133,8 +133,10 @@ const SYSCTLS: [(&str, &str, &str); 5] = [
     // A route from one peer to another through this node is intentional.
     ("ipv4", "send_redirects", "0"),
     ("ipv4", "accept_redirects", "0"),
-    // The mesh carries IPv4 only.
-    ("ipv6", "disable_ipv6", "1"),
+    // IPv6 only passes through: the interface has no address, and does not look for routers.
+    ("ipv6", "addr_gen_mode", "1"),
+    ("ipv6", "accept_ra", "0"),
+    ("ipv6", "disable_ipv6", "0"),
 ];
 
 fn sysctls(interface: &str) -> Result<(), HostError> {

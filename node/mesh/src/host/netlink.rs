@@ -1,10 +1,11 @@
 //! Reads and changes links, rules and routes through the kernel's routing socket, with the types of
 //! [`plan`](super::plan). Rules and routes without our protocol number are ignored.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures::TryStreamExt;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
@@ -136,14 +137,10 @@ impl Netlink {
     }
 
     pub(super) async fn rules(&self) -> Result<Vec<RoutingRule>, HostError> {
-        let all: Vec<RuleMessage> = self
-            .handle
-            .rule()
-            .get(IpVersion::V4)
-            .execute()
-            .try_collect()
-            .await
-            .map_err(refused("list the routing rules"))?;
+        let mut request = self.handle.rule().get(IpVersion::V4);
+        // All families that this kernel has.
+        request.message_mut().header.family = AddressFamily::Unspec;
+        let all: Vec<RuleMessage> = request.execute().try_collect().await.map_err(refused("list the routing rules"))?;
         Ok(all.iter().filter_map(read_rule).collect())
     }
 
@@ -151,7 +148,7 @@ impl Netlink {
         let all: Vec<RouteMessage> = self
             .handle
             .route()
-            .get(RouteMessageBuilder::<Ipv4Addr>::new().build())
+            .get(RouteMessageBuilder::<IpAddr>::new().build())
             .execute()
             .try_collect()
             .await
@@ -173,8 +170,8 @@ impl Netlink {
             Step::SetRoute(route) => self.handle.route().add(write_route(route, links)).replace().execute().await,
             Step::RemoveRoute(to) => {
                 // Match any scope and type; these values stand for "any" in the kernel.
-                let any = in_table(*to).scope(RouteScope::NoWhere).kind(RouteType::Unspec);
-                let message = any.build();
+                let mut message = in_table(*to);
+                (message.header.scope, message.header.kind) = (RouteScope::NoWhere, RouteType::Unspec);
                 absent_is_fine(self.handle.route().del(message).execute().await)
             }
         };
@@ -191,24 +188,24 @@ fn absent_is_fine(done: Result<(), rtnetlink::Error>) -> Result<(), rtnetlink::E
 
 fn read_rule(message: &RuleMessage) -> Option<RoutingRule> {
     let (mut ours, mut table) = (false, u32::from(message.header.table));
-    let (mut preference, mut from_interface, mut to) = (0, None, Ipv4Addr::UNSPECIFIED);
+    let (mut preference, mut from_interface, mut to) = (0, None, IpAddr::from(Ipv4Addr::UNSPECIFIED));
     for attribute in &message.attributes {
         match attribute {
             RuleAttribute::Protocol(protocol) => ours = *protocol == RouteProtocol::from(PROTOCOL),
             RuleAttribute::Table(number) => table = *number,
             RuleAttribute::Priority(number) => preference = *number,
             RuleAttribute::Iifname(name) => from_interface = Some(name.clone()),
-            RuleAttribute::Destination(IpAddr::V4(address)) => to = *address,
+            RuleAttribute::Destination(address) => to = *address,
             _ => {}
         }
     }
-    let to = Ipv4Net::new(to, message.header.dst_len).ok()?;
+    let to = IpNet::new(to, message.header.dst_len).ok()?;
     (ours && table == TABLE).then_some(RoutingRule { preference, from_interface, to })
 }
 
 fn write_rule(rule: &RoutingRule) -> RuleMessage {
     let mut message = RuleMessage::default();
-    message.header.family = rtnetlink::packet_route::AddressFamily::Inet;
+    message.header.family = if rule.to.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     message.header.dst_len = rule.to.prefix_len();
     message.header.table = TABLE_IN_ATTRIBUTE;
     message.header.action = RuleAction::ToTable;
@@ -216,7 +213,7 @@ fn write_rule(rule: &RoutingRule) -> RuleMessage {
         RuleAttribute::Table(TABLE),
         RuleAttribute::Priority(rule.preference),
         RuleAttribute::Protocol(RouteProtocol::from(PROTOCOL)),
-        RuleAttribute::Destination(rule.to.network().into()),
+        RuleAttribute::Destination(rule.to.network()),
     ];
     if let Some(name) = &rule.from_interface {
         message.attributes.push(RuleAttribute::Iifname(name.clone()));
@@ -226,11 +223,12 @@ fn write_rule(rule: &RoutingRule) -> RuleMessage {
 
 fn read_route(message: &RouteMessage, links: Links) -> Option<Route> {
     let mut table = u32::from(message.header.table);
-    let (mut to, mut out, mut source) = (Ipv4Addr::UNSPECIFIED, None, None);
+    let (mut to, mut out, mut source) = (IpAddr::from(Ipv4Addr::UNSPECIFIED), None, None);
     for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Table(number) => table = *number,
-            RouteAttribute::Destination(RouteAddress::Inet(address)) => to = *address,
+            RouteAttribute::Destination(RouteAddress::Inet(address)) => to = (*address).into(),
+            RouteAttribute::Destination(RouteAddress::Inet6(address)) => to = (*address).into(),
             RouteAttribute::Oif(number) => out = Some(*number),
             RouteAttribute::PrefSource(RouteAddress::Inet(address)) => source = Some(*address),
             _ => {}
@@ -239,30 +237,40 @@ fn read_route(message: &RouteMessage, links: Links) -> Option<Route> {
     if table != TABLE || message.header.protocol != RouteProtocol::from(PROTOCOL) {
         return None;
     }
-    let by = match (message.header.kind, source) {
-        (RouteType::Unicast, _) if out == Some(links.mesh) => RouteTarget::Mesh(source),
-        (RouteType::Unicast, Some(source)) if out == Some(links.bridge) => RouteTarget::Bridge(source),
+    let by = match message.header.kind {
+        RouteType::Unicast if out == Some(links.mesh) => RouteTarget::Mesh(source),
+        RouteType::Unicast if out == Some(links.bridge) => RouteTarget::Bridge(source),
         _ => RouteTarget::Other,
     };
-    let to = Ipv4Net::new(to, message.header.destination_prefix_length).ok()?;
+    let to = IpNet::new(to, message.header.destination_prefix_length).ok()?;
     Some(Route { to, by })
 }
 
 /// A route to `to` in our table, with our protocol number.
-fn in_table(to: Ipv4Net) -> RouteMessageBuilder<Ipv4Addr> {
-    RouteMessageBuilder::<Ipv4Addr>::new()
-        .destination_prefix(to.network(), to.prefix_len())
-        .table_id(TABLE)
-        .protocol(RouteProtocol::from(PROTOCOL))
+fn in_table(to: IpNet) -> RouteMessage {
+    let mut message = match to {
+        IpNet::V4(to) => {
+            RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(to.network(), to.prefix_len()).build()
+        }
+        IpNet::V6(to) => {
+            RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(to.network(), to.prefix_len()).build()
+        }
+    };
+    (message.header.table, message.header.protocol) = (TABLE_IN_ATTRIBUTE, PROTOCOL.into());
+    message.attributes.push(RouteAttribute::Table(TABLE));
+    message
 }
 
 fn write_route(route: &Route, links: Links) -> RouteMessage {
-    let by = |index| in_table(route.to).output_interface(index).scope(RouteScope::Link);
-    match route.by {
-        RouteTarget::Mesh(None) => by(links.mesh).build(),
-        RouteTarget::Mesh(Some(source)) => by(links.mesh).pref_source(source).build(),
-        RouteTarget::Bridge(source) => by(links.bridge).pref_source(source).build(),
+    let mut message = in_table(route.to);
+    let (index, source) = match route.by {
+        RouteTarget::Mesh(source) => (links.mesh, source),
+        RouteTarget::Bridge(source) => (links.bridge, source),
         // We never plan such a route, so it is never written; the kernel would reject it.
-        RouteTarget::Other => in_table(route.to).build(),
-    }
+        RouteTarget::Other => return message,
+    };
+    message.header.scope = RouteScope::Link;
+    message.attributes.push(RouteAttribute::Oif(index));
+    message.attributes.extend(source.map(|source| RouteAttribute::PrefSource(source.into())));
+    message
 }

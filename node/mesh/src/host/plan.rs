@@ -14,7 +14,7 @@
 
 use std::{collections::HashSet, net::Ipv4Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
 use crate::config::metadata_network;
 
@@ -38,16 +38,16 @@ pub struct Routing {
     pub interface: String,
     pub mtu: u16,
     pub bridge: String,
-    pub cluster: Ipv4Net,
-    /// The addresses under which nodes pass on the packets of laptops.
-    pub aliases: Ipv4Net,
-    /// The bridge's own address, from which the host contacts guests of other nodes. The bridge must already exist.
+    /// All that the table may have routes for: the VMs' ranges, and the addresses under which nodes pass on the packets of laptops.
+    pub ranges: Vec<IpNet>,
+    /// The bridge's own address, from which the host contacts guests of other nodes. The bridge must already exist. For
+    /// IPv6, the kernel chooses that by itself.
     pub gateway: Ipv4Addr,
     /// The networks behind the mesh: the peers' subnets, laptops, and guests with an address of our subnet that run
     /// elsewhere.
-    pub remote: Vec<Ipv4Net>,
+    pub remote: Vec<IpNet>,
     /// Exceptions to these: guests with an address of a peer's subnet that run on this node.
-    pub local: Vec<Ipv4Net>,
+    pub local: Vec<IpNet>,
 }
 
 /// A policy rule into our table.
@@ -58,13 +58,13 @@ pub struct RoutingRule {
     /// Match only packets from this interface.
     pub from_interface: Option<String>,
     /// Match only packets to this network.
-    pub to: Ipv4Net,
+    pub to: IpNet,
 }
 
 /// A route in our table.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Route {
-    pub to: Ipv4Net,
+    pub to: IpNet,
     pub by: RouteTarget,
 }
 
@@ -73,7 +73,7 @@ pub enum RouteTarget {
     /// Into the mesh; the host itself uses this source address.
     Mesh(Option<Ipv4Addr>),
     /// To the guests' bridge; the host itself uses this source address.
-    Bridge(Ipv4Addr),
+    Bridge(Option<Ipv4Addr>),
     /// Another way, which we never plan (only found on the host).
     Other,
 }
@@ -85,7 +85,7 @@ pub enum Step {
     RemoveRule(RoutingRule),
     /// Add a route, or replace the one to the same network.
     SetRoute(Route),
-    RemoveRoute(Ipv4Net),
+    RemoveRoute(IpNet),
 }
 
 impl std::fmt::Display for Step {
@@ -114,29 +114,26 @@ impl std::fmt::Display for Route {
         match &self.by {
             RouteTarget::Mesh(None) => write!(f, "{} by the mesh", self.to),
             RouteTarget::Mesh(Some(source)) => write!(f, "{} by the mesh, from {source}", self.to),
-            RouteTarget::Bridge(source) => write!(f, "{} by the bridge, from {source}", self.to),
+            RouteTarget::Bridge(None) => write!(f, "{} by the bridge", self.to),
+            RouteTarget::Bridge(Some(source)) => write!(f, "{} by the bridge, from {source}", self.to),
             RouteTarget::Other => write!(f, "{} elsewhere", self.to),
         }
     }
 }
 
 pub fn rules(routing: &Routing) -> Vec<RoutingRule> {
-    vec![
-        RoutingRule {
-            preference: METADATA_PREFERENCE,
-            from_interface: Some(routing.bridge.clone()),
-            to: metadata_network(),
-        },
-        RoutingRule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.cluster.trunc() },
-        RoutingRule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.aliases },
-    ]
+    let from_interface = Some(routing.bridge.clone());
+    let metadata = RoutingRule { preference: METADATA_PREFERENCE, from_interface, to: metadata_network() };
+    let to = |range: &IpNet| RoutingRule { preference: CLUSTER_PREFERENCE, from_interface: None, to: range.trunc() };
+    std::iter::once(metadata).chain(routing.ranges.iter().map(to)).collect()
 }
 
 /// The routes that `routing` needs, one for each network. Local guests take precedence over networks behind the mesh.
 pub fn routes(routing: &Routing) -> Vec<Route> {
     let metadata = Route { to: metadata_network(), by: RouteTarget::Mesh(None) };
-    let local = routing.local.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Bridge(routing.gateway) });
-    let remote = routing.remote.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Mesh(Some(routing.gateway)) });
+    let source = |to: &IpNet| to.addr().is_ipv4().then_some(routing.gateway);
+    let local = routing.local.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Bridge(source(to)) });
+    let remote = routing.remote.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Mesh(source(to)) });
     let mut known = HashSet::new();
     std::iter::once(metadata).chain(local).chain(remote).filter(|route| known.insert(route.to)).collect()
 }
@@ -172,8 +169,7 @@ mod tests {
             interface: "waifu0".into(),
             mtu: 1420,
             bridge: "waifubr0".into(),
-            cluster: "10.77.0.0/16".parse().unwrap(),
-            aliases: "240.77.0.0/16".parse().unwrap(),
+            ranges: vec!["10.77.0.0/16".parse().unwrap(), "240.77.0.0/16".parse().unwrap()],
             gateway: "10.77.1.1".parse().unwrap(),
             remote: vec!["10.77.2.0/24".parse().unwrap(), "10.77.1.7/32".parse().unwrap()],
             local: vec!["10.77.2.9/32".parse().unwrap()],
@@ -270,8 +266,8 @@ mod tests {
         assert!(steps.iter().all(|step| matches!(step, Step::RemoveRule(_) | Step::RemoveRoute(_))));
     }
 
-    fn net() -> impl Strategy<Value = Ipv4Net> {
-        (0u8..4, 22u8..=32).prop_map(|(n, length)| Ipv4Net::new_assert([10, 77, n, 1].into(), length))
+    fn net() -> impl Strategy<Value = IpNet> {
+        (0u8..4, 22u8..=32).prop_map(|(n, length)| IpNet::new_assert([10, 77, n, 1].into(), length))
     }
 
     proptest! {

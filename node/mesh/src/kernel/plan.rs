@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
 use crate::config::{PeerConfig, PeerStatus};
 use crate::key::PublicKey;
@@ -44,7 +44,7 @@ pub(super) enum Change {
         update: bool,
         endpoint: Option<SocketAddr>,
         keepalive: Option<u16>,
-        allowed_ips: Option<Vec<Ipv4Net>>,
+        allowed_ips: Option<Vec<IpNet>>,
     },
 }
 
@@ -85,8 +85,8 @@ pub(super) fn plan(wanted: &[PeerConfig], seen: &[Seen], before: &[PeerConfig]) 
     changes
 }
 
-fn sorted(networks: &[Ipv4Net]) -> Vec<Ipv4Net> {
-    let mut networks: Vec<_> = networks.iter().map(Ipv4Net::trunc).collect();
+fn sorted(networks: &[IpNet]) -> Vec<IpNet> {
+    let mut networks: Vec<_> = networks.iter().map(IpNet::trunc).collect();
     networks.sort_unstable();
     networks.dedup();
     networks
@@ -101,7 +101,7 @@ mod tests {
         PeerConfig {
             public_key: PrivateKey::from_bytes([n; 32]).public(),
             endpoint: Some(SocketAddr::from(([192, 0, 2, n], 7444))),
-            allowed_ips: vec![Ipv4Net::new_assert([10, 77, n, 0].into(), 24)],
+            allowed_ips: vec![IpNet::new_assert([10, 77, n, 0].into(), 24)],
             keepalive: Some(25),
         }
     }

@@ -172,7 +172,8 @@ impl End {
     }
 
     async fn answer(&mut self, packet: &[u8]) {
-        if packet::source(packet) != Some(METADATA_ADDRESS) || packet.len() + DATA_OVERHEAD > self.scratch.len() {
+        if packet::source(packet) != Some(METADATA_ADDRESS.into()) || packet.len() + DATA_OVERHEAD > self.scratch.len()
+        {
             tracing::debug!("dropped a packet of the metadata service with a wrong source or length");
             return;
         }

@@ -3,12 +3,11 @@
 //! The kernel accepts messages of about one page, so peers and networks are sent in pieces.
 
 use std::io;
-use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt;
 use genetlink::GenetlinkHandle;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_generic::GenlMessage;
 use netlink_packet_wireguard::{
@@ -22,7 +21,7 @@ use crate::config::{MeshConfig, PeerConfig};
 use crate::error::MeshError;
 use crate::key::PublicKey;
 
-/// How many networks fit into one message: 32 bytes each, far below the limit of 64 KiB for an attribute.
+/// How many networks fit into one message: 40 bytes each, far below the limit of 64 KiB for an attribute.
 const NETWORKS_A_MESSAGE: usize = 500;
 
 /// A connection, and the task that drives it.
@@ -169,22 +168,23 @@ fn read_peer(attributes: &WireguardPeer, peers: &mut Vec<Seen>) {
     }
 }
 
-fn read_network(attributes: &WireguardAllowedIp) -> Option<Ipv4Net> {
+fn read_network(attributes: &WireguardAllowedIp) -> Option<IpNet> {
     let (mut address, mut prefix) = (None, None);
     for attribute in &attributes.0 {
         match attribute {
-            WireguardAllowedIpAttr::IpAddr(IpAddr::V4(ip)) => address = Some(*ip),
+            WireguardAllowedIpAttr::IpAddr(ip) => address = Some(*ip),
             WireguardAllowedIpAttr::Cidr(length) => prefix = Some(*length),
             _ => {}
         }
     }
-    Ipv4Net::new(address?, prefix?).ok()
+    IpNet::new(address?, prefix?).ok()
 }
 
-fn write_network(network: &Ipv4Net) -> WireguardAllowedIp {
+fn write_network(network: &IpNet) -> WireguardAllowedIp {
+    let family = if network.addr().is_ipv4() { WireguardAddressFamily::Ipv4 } else { WireguardAddressFamily::Ipv6 };
     WireguardAllowedIp(vec![
-        WireguardAllowedIpAttr::Family(WireguardAddressFamily::Ipv4),
-        WireguardAllowedIpAttr::IpAddr(network.network().into()),
+        WireguardAllowedIpAttr::Family(family),
+        WireguardAllowedIpAttr::IpAddr(network.network()),
         WireguardAllowedIpAttr::Cidr(network.prefix_len()),
     ])
 }
@@ -224,8 +224,10 @@ mod tests {
     #[test]
     fn many_networks_are_split_and_reassembled() {
         let key = PrivateKey::from_bytes([1; 32]).public();
-        let networks: Vec<Ipv4Net> =
-            (0..1200u32).map(|n| Ipv4Net::from(std::net::Ipv4Addr::from(0x0a4d_0000 + n))).collect();
+        let networks: Vec<IpNet> = (0..600)
+            .flat_map(|n| [format!("10.77.{}.{}/32", n / 256, n % 256), format!("fd00::{n}/128")])
+            .map(|network| network.parse().unwrap())
+            .collect();
         let messages = write_peer(&Change::Set {
             key,
             update: false,

@@ -103,23 +103,23 @@ impl Turn<'_> {
             return;
         }
         let room = writes.room(datagram.len());
-        match session.tunn.decapsulate(Some(self.from.ip()), datagram, room) {
-            TunnResult::WriteToTunnelV4(packet, source) => {
-                session.endpoint = Some(self.from);
-                if self.table.may_send(self.peer, source) {
-                    let length = packet.len();
-                    writes.keep(length);
-                } else {
-                    tracing::debug!(peer = %self.peer.key, %source, "dropped a packet with a disallowed source");
-                }
-            }
+        let (length, source) = match session.tunn.decapsulate(Some(self.from.ip()), datagram, room) {
+            TunnResult::WriteToTunnelV4(packet, source) => (packet.len(), source.into()),
+            TunnResult::WriteToTunnelV6(packet, source) => (packet.len(), source.into()),
             // This was a keep-alive.
-            TunnResult::Done => session.endpoint = Some(self.from),
-            // Peers have no IPv6 networks, so the packet is dropped.
-            TunnResult::WriteToTunnelV6(..) => session.endpoint = Some(self.from),
-            TunnResult::WriteToNetwork(message) => self.udp.send_now(message, self.from),
+            TunnResult::Done => {
+                session.endpoint = Some(self.from);
+                return;
+            }
+            TunnResult::WriteToNetwork(message) => return self.udp.send_now(message, self.from),
             // The message was replayed or forged, or uses expired keys.
-            TunnResult::Err(_) => {}
+            TunnResult::Err(_) => return,
+        };
+        session.endpoint = Some(self.from);
+        if self.table.may_send(self.peer, source) {
+            writes.keep(length);
+        } else {
+            tracing::debug!(peer = %self.peer.key, %source, "dropped a packet with a disallowed source");
         }
     }
 }

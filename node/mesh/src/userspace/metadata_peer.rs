@@ -81,7 +81,7 @@ impl MetadataPeer {
 
     /// Passes a packet from the service; `deliver` is called with what the interface has to send.
     pub(super) fn pass_from_service(&self, packet: &[u8], deliver: &mut dyn FnMut(&[u8])) {
-        if packet::source(packet) != Some(METADATA_ADDRESS) {
+        if packet::source(packet) != Some(METADATA_ADDRESS.into()) {
             tracing::debug!("dropped a packet of the metadata service with a wrong source");
             return;
         }

@@ -5,14 +5,14 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;
-use ip_network::Ipv4Network;
+use ip_network::IpNetwork;
 use ip_network_table::IpNetworkTable;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 
 use super::metadata_peer::MetadataPeer;
 use crate::config::{MeshConfig, PeerConfig, PeerStatus, metadata_network};
@@ -178,20 +178,20 @@ impl Table {
         })
     }
 
-    fn insert(&mut self, network: Ipv4Net, target: Target) {
-        // `trunc`: the table accepts no bits beyond the prefix. A prefix of an `Ipv4Net` is never too long.
-        if let Ok(key) = Ipv4Network::new(network.network(), network.prefix_len()) {
+    fn insert(&mut self, network: IpNet, target: Target) {
+        // `trunc`: the table accepts no bits beyond the prefix. A prefix of an `IpNet` is never too long.
+        if let Ok(key) = IpNetwork::new(network.network(), network.prefix_len()) {
             self.networks.insert(key, target);
         }
     }
 
     /// The target with the longest matching prefix.
-    pub(super) fn towards(&self, address: Ipv4Addr) -> Option<&Target> {
-        self.networks.longest_match_ipv4(address).map(|(_, target)| target)
+    pub(super) fn towards(&self, address: IpAddr) -> Option<&Target> {
+        self.networks.longest_match(address).map(|(_, target)| target)
     }
 
     /// Whether `peer` may send from `source`: only if a reply would go to it.
-    pub(super) fn may_send(&self, peer: &Arc<Peer>, source: Ipv4Addr) -> bool {
+    pub(super) fn may_send(&self, peer: &Arc<Peer>, source: IpAddr) -> bool {
         matches!(self.towards(source), Some(Target::Peer(owner)) if Arc::ptr_eq(owner, peer))
     }
 

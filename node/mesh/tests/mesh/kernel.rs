@@ -88,7 +88,7 @@ fn sessions_survive_peer_changes_and_restarts() {
     config.peers.push(PeerConfig {
         public_key: PrivateKey::from_bytes([99; 32]).public(),
         endpoint: None,
-        allowed_ips: (0..1200u32).map(|n| Ipv4Addr::from(0x0a4e_0000 + n).into()).collect(),
+        allowed_ips: (0..1200u32).map(|n| std::net::IpAddr::V4((0x0a4e_0000 + n).into()).into()).collect(),
         keepalive: None,
     });
     config.peers[0].allowed_ips.push("10.77.98.1/32".parse().unwrap());

@@ -173,7 +173,7 @@ impl Host {
         PeerConfig {
             public_key: self.key.public(),
             endpoint: Some(self.endpoint()),
-            allowed_ips: vec![self.subnet()],
+            allowed_ips: vec![self.subnet().into()],
             keepalive: Some(25),
         }
     }
@@ -191,10 +191,9 @@ impl Host {
             interface: "waifu0".into(),
             mtu: 1420,
             bridge: "waifubr0".into(),
-            cluster: "10.77.0.0/16".parse().unwrap(),
-            aliases: "240.77.0.0/16".parse().unwrap(),
+            ranges: vec!["10.77.0.0/16".parse().unwrap(), "240.77.0.0/16".parse().unwrap()],
             gateway: self.gateway(),
-            remote: peers.iter().map(|peer| peer.subnet()).collect(),
+            remote: peers.iter().map(|peer| peer.subnet().into()).collect(),
             local: vec![],
         }
     }

@@ -22,9 +22,15 @@ fn access() -> Access {
 
 /// One of these is the external machine's address as another node, and one is a gateway.
 fn nodes() -> Closed {
-    let nodes = [[198, 51, 100, 7], [203, 0, 113, 3], [10, 77, 9, 1]].map(Ipv4Addr::from);
-    let servers = [Server(ServerKind::Nfs, [198, 51, 100, 5].into()), Server(ServerKind::Ceph, nodes[0])];
-    Closed { nodes: nodes.into(), servers: servers.into(), opened: [([10, 77, 3, 9].into(), servers[0])].into() }
+    let nodes = ["198.51.100.7", "203.0.113.3", "10.77.9.1", "2001:db8::7"].map(|ip| ip.parse().unwrap());
+    let servers =
+        [Server(ServerKind::Nfs, [198, 51, 100, 5].into()), Server(ServerKind::Ceph, [198, 51, 100, 7].into())];
+    Closed {
+        nodes: nodes.into(),
+        servers: servers.into(),
+        opened: [([10, 77, 3, 9].into(), servers[0])].into(),
+        ipv6: Some(ipv6::Prefix::of(waifud_model::ids::ClusterId::from_random([1; 16]))),
+    }
 }
 
 #[test]
@@ -72,7 +78,7 @@ fn ruleset_replaces_only_its_own_tables() {
         "nft add table inet other; for i in 1 2; do nft -f - <<'R'\n{rules}R\ndone
          nft list tables; nft list table inet waifud | grep -c masquerade"
     );
-    assert_eq!(in_namespace(&script, ""), "table inet other\ntable inet waifud\ntable bridge waifud\n2\n");
+    assert_eq!(in_namespace(&script, ""), "table inet other\ntable inet waifud\ntable bridge waifud\n3\n");
 }
 
 /// The example's network with one guest; an external machine, which has the addresses of a stranger (203.0.113.2), of
@@ -278,7 +284,7 @@ fn with_settings_for_the_tailnet() {
     };
     let _tailnet = Listener::start(Some("tailnet"));
     assert!(!connects("guest", "100.64.0.9", 80), "a guest to the tailnet");
-    load(example(), Access { closed: vec![waifud_model::network::TAILNET], ..access() });
+    load(example(), Access { closed: vec![waifud_model::network::TAILNET.into()], ..access() });
     assert!(connects("tailnet", "10.77.3.2", 80), "a guest answers into a closed network");
     load(NetworkLayout { no_masquerade: vec!["100.64.0.9/32".parse().unwrap()], ..example() }, access());
     assert!(connects("guest", "100.64.0.9", 80), "a machine of the tailnet that the node has opened");

@@ -1,20 +1,20 @@
 //! What forwards need to know of this host: its addresses, and the ports on which it listens. Changes nothing.
 
-use crate::{CARD_TAP, MESH, NetworkError, netlink::Netlink};
+use super::floating::MARKED;
+use crate::{CARD_TAP, MESH, NetworkError, addresses::is_routed, netlink::Netlink};
 use futures::TryStreamExt as _;
-use ipnet::Ipv4Net;
-use rtnetlink::packet_route::{
-    AddressFamily,
-    address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope},
-};
+use ipnet::IpNet;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
     io::{self, BufRead as _, BufReader},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::IpAddr,
 };
 use waifud_model::{
     forward::{Forward, HostNetworks, Protocol, is_neighbour},
+    ipv6::is_suffix,
+    untagged::ip_address,
     vm::Mac,
 };
 
@@ -40,7 +40,7 @@ pub fn is_inside(interface: &str, bridge: &str) -> bool {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Socket {
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     pub protocol: Protocol,
     pub port: u16,
 }
@@ -49,7 +49,7 @@ pub struct Socket {
 #[derive(Debug, Clone)]
 pub(super) struct Own {
     pub(super) interface: String,
-    pub(super) address: Ipv4Net,
+    pub(super) address: IpNet,
     /// None on a tunnel, and on a bridge that leads only to guests.
     pub(super) mac: Option<Mac>,
 }
@@ -58,31 +58,45 @@ pub(super) struct Own {
 pub struct Interfaces {
     pub(super) own: Vec<Own>,
     /// The addresses of interfaces without a link into their network, and those interfaces.
-    cut_off: Vec<(Ipv4Net, String)>,
+    cut_off: Vec<(IpNet, String)>,
     /// The floating addresses that this host holds.
-    pub(super) held: Vec<(Ipv4Addr, AddressMessage)>,
+    pub(super) held: Vec<(IpAddr, AddressMessage)>,
 }
 
 impl Interfaces {
-    /// Leaves out loopback, and the interfaces that are [inside](is_inside).
-    pub async fn read(bridge: &str) -> Result<Self, NetworkError> {
+    /// Leaves out loopback, and the interfaces that are [inside](is_inside). Without `has_ipv6`, that family only counts as held.
+    pub async fn read(bridge: &str, has_ipv6: bool) -> Result<Self, NetworkError> {
         let netlink = Netlink::open().map_err(NetworkError::Addresses)?;
         let all: Vec<_> = netlink.address().get().execute().try_collect().await.map_err(NetworkError::Addresses)?;
         let mut found = Self::default();
-        for message in all.into_iter().filter(|message| message.header.family == AddressFamily::Inet) {
+        for message in all {
             let header = &message.header;
-            let ip = message.attributes.iter().find_map(|attribute| match attribute {
-                AddressAttribute::Local(IpAddr::V4(ip)) if !ip.is_loopback() && !ip.is_link_local() => Some(*ip),
+            // With both attributes, the other one names the far end of a tunnel.
+            let ips = message.attributes.iter().filter_map(|attribute| match attribute {
+                AddressAttribute::Local(ip) => Some((0, *ip)),
+                AddressAttribute::Address(ip) => Some((1, *ip)),
                 _ => None,
             });
+            let ip = ips.min().map(|(_, ip)| ip).filter(|ip| is_routed(*ip));
             let (Some(ip), Ok(name)) = (ip, nix::net::if_::if_indextoname(header.index)) else { continue };
             let interface = name.to_string_lossy().into_owned();
             let expires = !header.flags.contains(AddressHeaderFlags::Permanent);
             // 0.4 gives them the scope of the link.
-            if header.prefix_len == 32 && matches!(header.scope, AddressScope::Host | AddressScope::Link) && expires {
+            let is_local = header.prefix_len == 32 && matches!(header.scope, AddressScope::Host | AddressScope::Link);
+            // In IPv6, "secondary" marks the temporary addresses, which change daily.
+            let is_fleeting = header.flags.intersects(AddressHeaderFlags::Secondary | AddressHeaderFlags::Dadfailed);
+            let is_held = if ip.is_ipv4() { is_local && expires } else { message.attributes.contains(&MARKED) };
+            if is_held {
                 found.held.push((ip, message));
-            } else if !is_inside(&interface, bridge) {
-                let address = Ipv4Net::new(ip, header.prefix_len).unwrap_or(ip.into());
+            } else if !is_inside(&interface, bridge) && (ip.is_ipv4() || (has_ipv6 && !is_fleeting)) {
+                let length = match (ip, header.prefix_len) {
+                    // The provider has withdrawn this prefix.
+                    (IpAddr::V6(_), _) if header.flags.contains(AddressHeaderFlags::Deprecated) => 128,
+                    // DHCPv6 gives no length.
+                    (IpAddr::V6(_), 128) => 64,
+                    (_, length) => length,
+                };
+                let address = IpNet::new(ip, length).unwrap_or(ip.into());
                 let is_linked = has_uplink(&interface, bridge);
                 if !is_linked {
                     found.cut_off.push((address, interface.clone()));
@@ -104,14 +118,20 @@ impl Interfaces {
         HostNetworks { addresses: self.own.iter().map(address).collect(), macs: macs.into_iter().collect(), api_port }
     }
 
+    /// See [`HostNetworks::completed`]. The methods below take a suffix too.
+    pub fn completed(&self, at: IpAddr) -> Option<IpAddr> {
+        if is_suffix(at) { self.networks(None).completed(at) } else { Some(at) }
+    }
+
     /// The interface that can hold a floating address.
-    pub fn towards(&self, floating: Ipv4Addr) -> Option<&str> {
+    pub fn towards(&self, floating: IpAddr) -> Option<&str> {
+        let floating = self.completed(floating)?;
         let own = self.own.iter().find(|own| own.mac.is_some() && is_neighbour(own.address, floating));
         own.map(|own| own.interface.as_str())
     }
 
     /// The interface that could hold a floating address if it had a link, and the ports of which it would need one.
-    pub fn cut_off_from(&self, floating: Ipv4Addr, bridge: &str) -> Option<(&str, Vec<String>)> {
+    pub fn cut_off_from(&self, floating: IpAddr, bridge: &str) -> Option<(&str, Vec<String>)> {
         let (_, interface) = self.cut_off.iter().find(|(own, _)| is_neighbour(*own, floating))?;
         let mut ports = below(interface);
         ports.retain(|port| !is_of_guest(port, bridge));
@@ -119,16 +139,17 @@ impl Interfaces {
     }
 
     /// The interface that has this address as one of the host's own.
-    pub fn owns(&self, address: Ipv4Addr) -> Option<&str> {
+    pub fn owns(&self, address: IpAddr) -> Option<&str> {
+        let address = self.completed(address)?;
         self.own.iter().find(|own| own.address.addr() == address).map(|own| own.interface.as_str())
     }
 
-    pub fn held(&self) -> impl Iterator<Item = Ipv4Addr> {
+    pub fn held(&self) -> impl Iterator<Item = IpAddr> {
         self.held.iter().map(|(address, _)| *address)
     }
 
-    pub fn holds(&self, floating: Ipv4Addr) -> bool {
-        self.held.iter().any(|(held, _)| *held == floating)
+    pub fn holds(&self, floating: IpAddr) -> bool {
+        self.completed(floating).is_some_and(|floating| self.held().any(|held| held == floating))
     }
 
     /// The sockets that wait for clients at these addresses. It blocks for some milliseconds.
@@ -144,7 +165,9 @@ impl Interfaces {
                 match bound(&line?, waiting) {
                     Some((bound, port)) => {
                         let own = self.own.iter().map(|own| own.address.addr());
-                        let covered = own.filter(|own| bound.is_unspecified() || bound == *own);
+                        let covered = own.filter(|own| {
+                            bound == *own || (bound.is_unspecified() && (bound.is_ipv6() || own.is_ipv4()))
+                        });
                         found.extend(covered.map(|address| Socket { address, protocol, port }));
                     }
                     // The kernel lists listening sockets first, and a busy host has many others.
@@ -196,11 +219,7 @@ fn bound(line: &str, state: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = columns.nth(1).filter(|_| columns.nth(1) == Some(state))?.split_once(':')?;
     let word = |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
     let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let address = match <[u8; 16]>::try_from(&bytes[..]) {
-        Ok(long) => Ipv6Addr::from(long).to_canonical(),
-        Err(_) => <[u8; 4]>::try_from(&bytes[..]).ok()?.into(),
-    };
-    Some((address, u16::from_str_radix(port, 16).ok()?))
+    Some((ip_address(&bytes)?.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]
@@ -210,7 +229,7 @@ mod tests {
 
     #[test]
     fn sockets_count_at_their_own_or_at_all_addresses() {
-        let own = Ipv4Addr::new(127, 0, 0, 2);
+        let own = IpAddr::from([127, 0, 0, 2]);
         let interfaces = Interfaces {
             own: vec![Own { interface: "lo".to_owned(), address: own.into(), mac: None }],
             ..Interfaces::default()

@@ -9,17 +9,17 @@
 //! or pass for that node. The table is apart from the [`firewall`](super::firewall), because it changes often and must not
 //! wait for libvirt; the firewall lets connections with [`MARK`] pass. The table stays when the daemon stops.
 
-mod arp;
 mod floating;
 mod flows;
 mod host;
+mod neighbours;
 mod rules;
 #[cfg(test)]
 mod tests;
 
-pub use arp::answering;
 pub use floating::{Floating, Wanted};
 pub use host::{Interfaces, Socket, is_inside};
+pub use neighbours::answering;
 
 use super::{
     NetworkError,
@@ -27,8 +27,15 @@ use super::{
     nftables::{self, Family, NftRule},
     turns,
 };
-use std::{collections::BTreeSet, fs, io, net::Ipv4Addr};
-use waifud_model::forward::{Forward, Protocol};
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    net::{IpAddr, Ipv4Addr},
+};
+use waifud_model::{
+    forward::{Forward, Protocol},
+    ipv6::Prefix,
+};
 
 const TABLE: &str = "waifud-forwards";
 
@@ -39,15 +46,16 @@ const SENT: u32 = 1 << 27;
 /// The bit in the marks of forwarded connections that need a rule to get into a closed VM.
 pub(super) const NEEDS_RULE: u32 = 1 << 26;
 
-/// Everything that the rules are made from.
+/// Everything that the rules are made from. The IPv4 addresses of guests stand for both families.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     pub bridge: String,
     pub gateway: Ipv4Addr,
     /// The range of all guests.
     pub cluster: ipnet::Ipv4Net,
+    pub ipv6: Option<Prefix>,
     /// The addresses of all hosts.
-    pub hosts: BTreeSet<Ipv4Addr>,
+    pub hosts: BTreeSet<IpAddr>,
     /// The sockets of this host whose ports a forward would take.
     pub kept: BTreeSet<Socket>,
     /// The guests that would answer a client's own address through their cards in the LAN.
@@ -57,6 +65,7 @@ pub struct Table {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
+    /// Its floating address is complete.
     pub forward: Forward,
     /// Whether its clients from outside get into a closed VM without a rule.
     pub passes_rules: bool,
@@ -64,6 +73,8 @@ pub struct Entry {
     pub members: Vec<Ipv4Addr>,
     /// Those that get new connections.
     pub receivers: Vec<Ipv4Addr>,
+    /// Those that have taken their IPv6 addresses.
+    pub with_ipv6: Vec<Ipv4Addr>,
     /// Those on other nodes, which answer only senders of the cluster's range.
     pub elsewhere: Vec<Ipv4Addr>,
     /// The one that its floating address follows.
@@ -74,7 +85,24 @@ pub struct Entry {
     pub is_held: bool,
 }
 
+impl Table {
+    /// The IPv4 address that stands for this one, if it is of the guests' range.
+    fn guest(&self, address: IpAddr) -> Option<Ipv4Addr> {
+        let ip = match address {
+            IpAddr::V4(ip) => ip,
+            IpAddr::V6(ip) => self.ipv6?.ipv4(ip)?,
+        };
+        self.cluster.contains(&ip).then_some(ip)
+    }
+}
+
 impl Entry {
+    /// Connections of IPv6 go to the receivers that have it, unless none is known to.
+    fn receivers(&self, is_ipv6: bool) -> Vec<Ipv4Addr> {
+        let able = Vec::from_iter(self.receivers.iter().copied().filter(|ip| is_ipv6 && self.with_ipv6.contains(ip)));
+        if able.is_empty() { self.receivers.clone() } else { able }
+    }
+
     /// Whether datagrams from the guest's ports leave from the floating address. Their answers must return to that guest, and
     /// from their real sender. So it has to be the only one, and on the holder.
     fn answers_udp(&self) -> bool {
@@ -101,7 +129,7 @@ impl Filter {
         if written.is_some() && generation == self.seen {
             return Ok(());
         }
-        let rules = || nftables::rules(Family::Ipv4, TABLE).map_err(unreadable);
+        let rules = || nftables::rules_in(&[Family::Ipv4, Family::Ipv6], TABLE);
         let present = rules()?;
         let is_right = written.map_or(table.entries.is_empty() && present.is_empty(), |(_, rules)| *rules == present);
         if !is_right {

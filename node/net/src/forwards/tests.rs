@@ -12,7 +12,7 @@ use waifud_model::{forward::ForwardTarget, labels::Labels};
 
 const BRIDGE: &str = "waifubr0";
 const GUEST: Ipv4Addr = Ipv4Addr::new(10, 77, 1, 2);
-const AT: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 50);
+const AT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 50));
 const PATIENCE: Duration = Duration::from_secs(20);
 const INSIDE: &str = "WAIFUD_TEST_FORWARDS";
 
@@ -67,7 +67,7 @@ fn sender(from: &UdpSocket, to: &str, receiver: &UdpSocket) -> String {
 async fn host_that(is_so: impl Fn(&Interfaces) -> bool) -> Interfaces {
     let end = Instant::now() + PATIENCE;
     loop {
-        let host = Interfaces::read(BRIDGE).await.unwrap();
+        let host = Interfaces::read(BRIDGE, true).await.unwrap();
         if is_so(&host) {
             return host;
         }
@@ -88,6 +88,7 @@ async fn serve(filter: &mut Filter, ports: Option<&str>) {
         passes_rules: false,
         members: vec![GUEST],
         receivers: vec![GUEST],
+        with_ipv6: Vec::new(),
         elsewhere: Vec::new(),
         leader: Some(GUEST),
         interface: Some("br0".to_owned()),
@@ -97,7 +98,8 @@ async fn serve(filter: &mut Filter, ports: Option<&str>) {
         bridge: BRIDGE.to_owned(),
         gateway: Ipv4Addr::new(10, 77, 1, 1),
         cluster: "10.77.0.0/16".parse().unwrap(),
-        hosts: [Ipv4Addr::new(192, 0, 2, 1)].into(),
+        ipv6: None,
+        hosts: [[192, 0, 2, 1].into()].into(),
         kept: BTreeSet::new(),
         in_lan: BTreeSet::new(),
         entries: ports.map(entry).into_iter().collect(),

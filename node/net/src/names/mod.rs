@@ -18,12 +18,16 @@ mod server;
 mod wire;
 mod zone;
 
-pub use replica::Replica;
+pub use replica::{Ipv6Of, Replica};
 pub use server::{DEFAULT_LISTEN, NameServer};
 pub use zone::{TTL, Zone, reverse_zones};
 
 use async_trait::async_trait;
-use std::{error::Error, fmt::Debug, net::Ipv4Addr};
+use std::{
+    error::Error,
+    fmt::Debug,
+    net::{IpAddr, Ipv4Addr},
+};
 use waifud_model::name::{NodeName, VmName};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,8 +41,8 @@ pub enum Owner {
 /// cluster.
 #[async_trait]
 pub trait Records: Send + Sync + Debug {
-    /// The VM's address; none if there is no such VM.
-    async fn vm(&self, name: &VmName) -> Result<Option<Ipv4Addr>, RecordsError>;
+    /// The VM's addresses; none if there is no such VM.
+    async fn vm(&self, name: &VmName) -> Result<Vec<IpAddr>, RecordsError>;
 
     /// The node's address on its guests' bridge; none if there is no such node.
     async fn node(&self, name: &NodeName) -> Result<Option<Ipv4Addr>, RecordsError>;

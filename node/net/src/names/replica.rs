@@ -3,7 +3,10 @@
 
 use super::{Owner, Records, RecordsError};
 use async_trait::async_trait;
-use std::net::Ipv4Addr;
+use std::{
+    fmt::Debug,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 use waifud_consensus::{Handle, ReadError};
 use waifud_model::{
     name::{NodeName, VmName},
@@ -11,13 +14,23 @@ use waifud_model::{
     vm::Vm,
 };
 
+/// Knows the IPv6 address that a guest has taken. Clients would try one that it lacks in vain.
+pub trait Ipv6Of: Send + Sync + Debug {
+    fn ipv6_of(&self, vm: &Vm) -> Option<Ipv6Addr>;
+}
+
 /// Names from this node's copy of the state.
 #[derive(Debug)]
-pub struct Replica(Handle);
+pub struct Replica(Handle, Option<Box<dyn Ipv6Of>>);
 
 impl Replica {
     pub const fn new(handle: Handle) -> Self {
-        Self(handle)
+        Self(handle, None)
+    }
+
+    #[must_use]
+    pub fn with_ipv6(self, taken: impl Ipv6Of + 'static) -> Self {
+        Self(self.0, Some(Box::new(taken)))
     }
 }
 
@@ -31,12 +44,12 @@ fn unreadable(error: ReadError) -> RecordsError {
 
 #[async_trait]
 impl Records for Replica {
-    async fn vm(&self, name: &VmName) -> Result<Option<Ipv4Addr>, RecordsError> {
+    async fn vm(&self, name: &VmName) -> Result<Vec<IpAddr>, RecordsError> {
         let name = name.clone();
-        self.0
-            .read(move |view| Ok(view.vm_by_name(&name)?.filter(is_connected).map(|vm| vm.ip)))
-            .await
-            .map_err(unreadable)
+        let vm = self.0.read(move |view| view.vm_by_name(&name)).await.map_err(unreadable)?;
+        let Some(vm) = vm.filter(is_connected) else { return Ok(Vec::new()) };
+        let ipv6 = self.1.as_ref().and_then(|taken| taken.ipv6_of(&vm));
+        Ok([vm.ip.into()].into_iter().chain(ipv6.map(IpAddr::V6)).collect())
     }
 
     async fn node(&self, name: &NodeName) -> Result<Option<Ipv4Addr>, RecordsError> {

@@ -35,8 +35,8 @@ impl Book {
 
 #[async_trait]
 impl Records for Book {
-    async fn vm(&self, name: &VmName) -> Result<Option<Ipv4Addr>, RecordsError> {
-        self.read(|vms| vms.get(name.as_str()).copied())
+    async fn vm(&self, name: &VmName) -> Result<Vec<std::net::IpAddr>, RecordsError> {
+        self.read(|vms| vms.get(name.as_str()).copied()).map(|ip| Vec::from_iter(ip.map(Into::into)))
     }
 
     async fn node(&self, name: &NodeName) -> Result<Option<Ipv4Addr>, RecordsError> {

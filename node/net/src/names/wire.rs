@@ -1,5 +1,5 @@
-//! Answers one DNS message with another (RFC 1035, RFC 6891). Answers are short, with the question and at most one
-//! record, so that none is ever truncated, even within the 512 bytes of plain UDP.
+//! Answers one DNS message with another (RFC 1035, RFC 6891). Answers are short, with the question and at most two
+//! records, so that none is ever truncated, even within the 512 bytes of plain UDP.
 
 use super::{
     Records,

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   waifu.internal                  SOA, NS
-//!   ├── <vm>                        A
+//!   ├── <vm>                        A, and AAAA once the guest has taken that address
 //!   └── node                        (a branch, or a VM of that name)
 //!       └── <node>                  A, the node on the bridge of its guests
 //!   <reverse of the cluster>        SOA, NS, once for each part that DNS can name (RFC 1035, 3.5)
@@ -16,11 +16,11 @@ use hickory_proto::{
     op::ResponseCode,
     rr::{
         Name, RData, Record, RecordType,
-        rdata::{A, NS, PTR, SOA},
+        rdata::{NS, PTR, SOA},
     },
 };
 use ipnet::Ipv4Net;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use waifud_model::name::{NodeName, VmName};
 
 /// How long an address may be cached, in seconds. Short, because the name of a deleted VM may be reused at once.
@@ -81,7 +81,7 @@ enum Place {
 enum Found {
     Nothing,
     NoData,
-    Address(Ipv4Addr),
+    Addresses(Vec<IpAddr>),
     Name(Name),
 }
 
@@ -130,13 +130,13 @@ impl Zone {
     }
 
     async fn resolve(&self, place: Place, records: &dyn Records) -> Result<Found, RecordsError> {
-        let address = |found: Option<Ipv4Addr>, or| found.map_or(or, Found::Address);
+        let address = |found: Vec<IpAddr>, or| if found.is_empty() { or } else { Found::Addresses(found) };
         Ok(match place {
             Place::Nowhere => Found::Nothing,
             Place::Branch => Found::NoData,
             Place::Vm(name) => address(records.vm(&name).await?, Found::Nothing),
             Place::VmOrBranch(name) => address(records.vm(&name).await?, Found::NoData),
-            Place::Node(name) => address(records.node(&name).await?, Found::Nothing),
+            Place::Node(name) => address(Vec::from_iter(records.node(&name).await?.map(IpAddr::V4)), Found::Nothing),
             Place::Address(ip) => {
                 let owner = match records.owner(ip).await? {
                     Some(Owner::Vm(name)) => absolute(&format!("{name}.{DOMAIN}")),
@@ -154,9 +154,9 @@ fn reply(origin: &Name, name: &Name, kind: RecordType, found: Found) -> Answer {
     let at_origin = origin == name;
     let code = if found == Found::Nothing && !at_origin { ResponseCode::NXDomain } else { ResponseCode::NoError };
     let data = match found {
-        Found::Nothing | Found::NoData => None,
-        Found::Address(ip) => Some(RData::A(A(ip))),
-        Found::Name(name) => Some(RData::PTR(PTR(name))),
+        Found::Nothing | Found::NoData => Vec::new(),
+        Found::Addresses(all) => all.into_iter().map(RData::from).collect(),
+        Found::Name(name) => vec![RData::PTR(PTR(name))],
     };
     // The zone itself is given as its name server, as in RFC 6303: any other name could be that of a VM.
     let own = if at_origin { vec![RData::SOA(soa(origin)), RData::NS(NS(origin.clone()))] } else { Vec::new() };

@@ -1,4 +1,4 @@
-//! The firewall between VMs on this host: two tables of the packet filter, made from a [`Policy`].
+//! The firewall between VMs on this host: tables of the packet filter, made from a [`Policy`].
 //!
 //! Every host judges for all VMs, also what it passes on to the mesh: at the VM's own node, that has a gateway as its source. The
 //! tables are apart from the [`firewall`](super::firewall), because they change with every label. They stay when the daemon stops.
@@ -8,6 +8,7 @@ mod text;
 use super::{
     NetworkError, NetworkLayout,
     firewall::nft,
+    ipv6::Cards,
     nftables::{self, Family, NftRule},
     turns,
 };
@@ -18,6 +19,8 @@ use waifud_model::{firewall::Policy, vm::Mac};
 pub use nftables::deletions;
 
 const TABLE: &str = "waifud-rules";
+/// The mark of a frame of IPv6 whose source is the address of its card. The firewall checks and removes it.
+pub(super) const OWN_SOURCE: u32 = 1 << 24;
 
 /// Knows the cluster's rules.
 #[async_trait]
@@ -36,30 +39,34 @@ pub struct Filter {
 struct Written {
     policy: Arc<Policy>,
     ports: BTreeSet<u32>,
+    cards: Cards,
     rules: Vec<NftRule>,
     /// The generation of the packet filter at which the rules were last seen.
     seen: u32,
 }
 
 impl Filter {
-    /// Writes the tables if they have changed, or if another program has changed them. Returns true in that case.
-    pub async fn ensure(&mut self, layout: &NetworkLayout, policy: &Arc<Policy>) -> Result<bool, NetworkError> {
+    /// Writes the tables if they have changed, or if another program has changed them. Returns true in that case. Only these `cards`
+    /// may use IPv6, so no guest has that before its rules.
+    pub async fn ensure(
+        &mut self,
+        layout: &NetworkLayout,
+        policy: &Arc<Policy>,
+        cards: &Cards,
+    ) -> Result<bool, NetworkError> {
         let unreadable = |source| NetworkError::Unreadable { source };
-        let present = || {
-            let [routed, bridged] = [Family::Ipv4, Family::Bridge].map(|family| nftables::rules(family, TABLE));
-            Ok([routed.map_err(unreadable)?, bridged.map_err(unreadable)?].concat())
-        };
+        let present = || nftables::rules_in(&[Family::Ipv4, Family::Ipv6, Family::Bridge], TABLE);
         let (ports, seen) = (ports(&layout.bridge, policy), nftables::generation().map_err(unreadable)?);
         let mut was_removed = false;
         match &mut self.written {
             Some(written) => {
                 was_removed = written.seen != seen && written.rules != present()?;
-                if !was_removed && written.ports == ports && written.policy == *policy {
+                if !was_removed && written.ports == ports && written.cards == *cards && written.policy == *policy {
                     written.seen = seen;
                     return Ok(false);
                 }
             }
-            None if policy.barriers.is_empty() && present()?.is_empty() => return Ok(false),
+            None if policy.barriers.is_empty() && cards.is_empty() && present()?.is_empty() => return Ok(false),
             None => {}
         }
         // Without the tables, every moment counts.
@@ -67,10 +74,11 @@ impl Filter {
             turns::after_libvirt(turns::PATIENCE).await;
         }
         self.written = None;
-        nft(&["-f", "-"], &text::render(layout, policy, &ports)).await?;
+        nft(&["-f", "-"], &text::render(layout, policy, &ports, cards)).await?;
         // If another program has removed them again already, the next call finds no record and writes them.
         let (seen, rules) = (nftables::generation().map_err(unreadable)?, present()?);
-        self.written = (!rules.is_empty()).then(|| Written { policy: policy.clone(), ports, rules, seen });
+        self.written =
+            (!rules.is_empty()).then(|| Written { policy: policy.clone(), ports, cards: cards.clone(), rules, seen });
         Ok(was_removed)
     }
 }

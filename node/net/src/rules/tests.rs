@@ -1,6 +1,7 @@
 //! Real packets between network namespaces on two nodes, beside what [`Policy::decide`] says of them.
 
 mod hosts;
+mod ipv6;
 
 use super::*;
 use crate::{Access, firewall, layout::example};
@@ -17,7 +18,7 @@ use proptest::{
 };
 use std::{
     io::{self, Read as _, Write as _},
-    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     process::{Command, Stdio},
     sync::atomic::{AtomicUsize, Ordering},
     thread,
@@ -27,7 +28,8 @@ use waifud_model::{
     command::CreateVm,
     firewall::{Allow, Closed, Decision, Knock, Outside, Rule, Source, selector},
     forward::Protocol,
-    ids::{NodeId, VmId},
+    ids::{ClusterId, NodeId, VmId},
+    ipv6::{Family as Side, Prefix},
     labels::{Labels, RequiredLabels},
     size::ByteSize,
     vm::{Desired, ImageRef, Vm, VmSpec},
@@ -40,6 +42,8 @@ const LAN: &str = "192.168.10.2";
 const LAPTOP: &str = "10.77.255.2";
 /// The second is in a network of the hosts.
 const INTERNET: [&str; 2] = ["203.0.113.2", "198.51.100.2"];
+/// The LAN's machine, one in another network of its site, and one in the internet.
+const OUTSIDE_6: [&str; 3] = ["2001:db8:0:10::2", "2001:db8:0:11::2", "2001:db8:ff00::2"];
 const KNOCKS: [&str; 4] = ["80", "443", "80/udp", "ping"];
 
 const LANDSCAPE: &str = r#"
@@ -48,6 +52,8 @@ lan=192.168.10.2 mesh=10.77.255.2
 for ns in n1 n2 $lan $mesh; do ip netns add $ns; ip -n $ns link set lo up; ip netns exec $ns busybox sysctl -qw net.ipv4.ip_forward=1; done
 ip -n $lan link add eth0 up type bridge
 for address in $lan 203.0.113.2 198.51.100.2; do ip -n $lan addr add $address/24 dev eth0; done
+for address in 0:10 0:11 ff00; do ip -n $lan addr add 2001:db8:$address::2/64 dev eth0 nodad; done
+ip netns exec $mesh busybox sysctl -qw net.ipv6.conf.all.forwarding=1
 ip -n $mesh addr add $mesh/32 dev lo
 ip -n $mesh rule add iif lo lookup 7
 for n in 1 2; do
@@ -58,8 +64,14 @@ for n in 1 2; do
 	ip -n n$n addr add 192.168.10.1$n/24 dev up0
 	ip -n n$n route add default via $lan
 	ip -n $lan route add 10.77.$n.0/24 via 192.168.10.1$n src $lan
-	ip -n n$n link add waifu0 up type veth peer n$n netns $mesh
+	ip -n n$n addr add 2001:db8:0:10::1$n/64 dev up0 nodad
+	ip -n n$n route add default via 2001:db8:0:10::2
+	ip -n n$n link add waifu0 address 02:00:00:00:00:01 up type veth peer n$n address 02:00:00:00:00:01 netns $mesh
 	ip -n $mesh link set n$n up
+	ip -n n$n neigh add fe80::2 lladdr 02:00:00:00:00:01 dev waifu0
+	ip -n $mesh neigh add fe80::2 lladdr 02:00:00:00:00:01 dev n$n
+	ip -n n$n route add ${PREFIX}10.77.0.0/112 via fe80::2 dev waifu0
+	ip -n $mesh route add ${PREFIX}10.77.$n.0/120 via fe80::2 dev n$n
 	ip -n n$n addr add 10.77.$n.1/32 dev waifu0
 	for first in 10 240; do
 		ip -n n$n route add $first.77.0.0/16 via $mesh dev waifu0 onlink
@@ -75,7 +87,12 @@ for guest in 1/1.2 1/1.3 1/1.4 2/2.2 2/2.3 2/1.5; do
 	ip -n $ip link set eth0 up
 	ip -n $ip addr add $ip/32 dev eth0
 	ip -n $ip route add default via 10.77.$n.1 dev eth0 onlink
+	ip -n $ip addr add $PREFIX$ip/128 dev eth0 nodad
+	ip -n $ip route add default via fe80::1 dev eth0
 done
+ip -n n1 route add ${PREFIX}10.77.1.5 via fe80::2 dev waifu0
+ip -n n2 route add ${PREFIX}10.77.1.5 dev waifubr0
+ip -n $mesh route add ${PREFIX}10.77.1.5 via fe80::2 dev n2
 ip -n n1 route add 10.77.1.5 via $mesh dev waifu0 onlink
 ip -n n2 route add 10.77.1.5 dev waifubr0
 ip -n $mesh route add 10.77.1.5 via 10.77.2.1 dev n2 onlink
@@ -91,8 +108,13 @@ const INSIDE: &str = "WAIFUD_TEST_RULES";
 fn is_inside(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         for node in [1, 2] {
-            let closed = Closed { nodes: [1, 2].map(|n| Ipv4Addr::new(10, 77, n, 1)).into(), ..Closed::default() };
-            load(node, &firewall::ruleset(&layout(node), &Access::default(), &closed));
+            load(node, &firewall::ruleset(&layout(node), &Access::default(), &closed()));
+            let route = move || {
+                enter(&format!("n{node}"));
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+                runtime.block_on(crate::ipv6::ensure(&layout(node), prefix(), Some(&cards(node)))).unwrap();
+            };
+            thread::spawn(route).join().unwrap();
         }
         return true;
     }
@@ -100,6 +122,7 @@ fn is_inside(test: &str) -> bool {
     // In a user namespace, nft cannot enlarge its buffer for a thousand VMs.
     command.args((!nix::unistd::geteuid().is_root()).then_some("--map-root-user"));
     command.args(["--net", "--mount", "sh", "-ec", LANDSCAPE, "sh"]).arg(std::env::current_exe().unwrap());
+    command.env("PREFIX", prefix().whole().addr().to_string());
     let test = format!("rules::tests::{test}");
     let output =
         command.args(["--exact", &test, "--nocapture", "--include-ignored"]).env(INSIDE, "yes").output().unwrap();
@@ -110,6 +133,20 @@ fn is_inside(test: &str) -> bool {
         .filter(|line| line.contains("measured: "))
         .for_each(|line| writeln!(io::stdout(), "{line}").unwrap());
     false
+}
+
+fn prefix() -> Prefix {
+    Prefix::of(ClusterId::from_random([1; 16]))
+}
+
+fn closed() -> Closed {
+    let nodes = ["10.77.1.1", "10.77.2.1", "2001:db8:0:10::11", "2001:db8:0:10::12"];
+    Closed { nodes: nodes.map(|ip| ip.parse().unwrap()).into(), ipv6: Some(prefix()), ..Closed::default() }
+}
+
+fn cards(node: u8) -> Cards {
+    let own = GUESTS.chunks(3).nth(usize::from(node) - 1).unwrap();
+    own.iter().map(|ip| ip.parse().unwrap()).map(|ip| (Mac::of(ip), ip)).collect()
 }
 
 fn layout(node: u8) -> NetworkLayout {
@@ -125,7 +162,7 @@ fn load(node: u8, text: &str) {
 }
 
 fn enforce(policy: &Policy) {
-    [1, 2].into_iter().for_each(|node| load(node, &text::render(&layout(node), policy, &[7].into())));
+    [1, 2].into_iter().for_each(|node| load(node, &text::render(&layout(node), policy, &[7].into(), &cards(node))));
 }
 
 /// Moves this thread into a namespace. Sockets stay where they were made.
@@ -133,7 +170,7 @@ fn enter(namespace: &str) {
     setns(fs::File::open(format!("/run/netns/{namespace}")).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
 }
 
-fn serve(namespace: &str, address: &str) {
+fn serve(namespace: &str, address: IpAddr) {
     enter(namespace);
     for listener in [80, 443].map(|port| TcpListener::bind((address, port)).unwrap()) {
         thread::spawn(move || listener.incoming().for_each(drop));
@@ -149,8 +186,12 @@ fn serve(namespace: &str, address: &str) {
 }
 
 /// Whether an answer comes. It waits only for an expected one: the kernel answers a ping as it is sent, and servers count datagrams.
-fn answers(to: Ipv4Addr, knock: Knock, is_expected: bool) -> bool {
+fn answers(to: IpAddr, knock: Knock, is_expected: bool) -> bool {
     let patience = Duration::from_secs(20);
+    let (any, family, icmp, echo) = match to {
+        IpAddr::V4(_) => ("0.0.0.0:0", AddressFamily::Inet, SockProtocol::Icmp, 8),
+        IpAddr::V6(_) => ("[::]:0", AddressFamily::Inet6, SockProtocol::IcmpV6, 128),
+    };
     let (socket, port, first) = match knock {
         Knock::Port(port, Protocol::Tcp) => {
             let refusal = TcpStream::connect_timeout(&SocketAddr::from((to, port)), patience).err();
@@ -160,12 +201,8 @@ fn answers(to: Ipv4Addr, knock: Knock, is_expected: bool) -> bool {
             );
             return refusal.is_none();
         }
-        Knock::Port(port, Protocol::Udp) => (UdpSocket::bind("0.0.0.0:0").unwrap(), port, is_expected.into()),
-        Knock::Ping => (
-            socket(AddressFamily::Inet, SockType::Datagram, SockFlag::empty(), SockProtocol::Icmp).unwrap().into(),
-            0,
-            8,
-        ),
+        Knock::Port(port, Protocol::Udp) => (UdpSocket::bind(any).unwrap(), port, is_expected.into()),
+        Knock::Ping => (socket(family, SockType::Datagram, SockFlag::empty(), icmp).unwrap().into(), 0, echo),
     };
     socket.send_to(&[first, 0, 0, 0, 0, 0, 0, 0], (to, port)).unwrap();
     socket.set_read_timeout(Some(patience)).unwrap();
@@ -197,7 +234,8 @@ fn labels(count: std::ops::Range<usize>) -> impl Strategy<Value = Labels> {
 }
 
 fn rule() -> impl Strategy<Value = Rule> {
-    let networks = &["0.0.0.0/0", "10.0.0.0/8", "192.168.10.0/24", "10.77.255.0/24", "172.16.0.0/12"][..];
+    let networks =
+        &["0.0.0.0/0", "10.0.0.0/8", "192.168.10.0/24", "10.77.255.0/24", "172.16.0.0/12", "::/0", "2001:db8::/32"][..];
     let network = select(networks).prop_map(|network| Source::Network(network.parse().unwrap()));
     let ports = select(&["80", "443", "79-443", "80/udp", "22", "all"][..]).prop_map(|ports| ports.parse().unwrap());
     let allow = (labels(1..3), ports, prop_oneof![1 => network, 2 => labels(1..3).prop_map(Source::Labels)]);
@@ -212,8 +250,15 @@ fn packets_pass_as_the_policy_says() {
     if !is_inside("packets_pass_as_the_policy_says") {
         return;
     }
-    GUESTS.into_iter().for_each(|guest| serve(guest, guest));
-    [LAN, INTERNET[0], INTERNET[1]].into_iter().for_each(|address| serve(LAN, address));
+    let families = Side::all(Some(prefix()));
+    let of_guests = |family: Side| GUESTS.map(|guest| family.address(guest.parse().unwrap()));
+    let beyond = |family| {
+        if family == Side::V4 { [LAN, INTERNET[0], INTERNET[1]] } else { OUTSIDE_6 }.map(|ip| ip.parse().unwrap())
+    };
+    for family in families.clone() {
+        GUESTS.into_iter().zip(of_guests(family)).for_each(|(guest, address)| serve(guest, address));
+        beyond(family).into_iter().for_each(|address| serve(LAN, address));
+    }
     for namespace in GUESTS.into_iter().chain([LAN, LAPTOP]) {
         enter(namespace);
         fs::write("/proc/sys/net/ipv4/ping_group_range", "0 0").unwrap();
@@ -228,21 +273,26 @@ fn packets_pass_as_the_policy_says() {
             vm.spec.also_reaches = RequiredLabels::of(&also).unwrap();
             vm
         }));
-        let policy = Policy::new(&rules, &vms, &["198.51.100.1/24".parse().unwrap()]);
+        let hosts = ["198.51.100.1/24", "2001:db8::/56"].map(|network| network.parse().unwrap());
+        let policy = Policy { ipv6: Some(prefix()), ..Policy::new(&rules, &vms, &hosts) };
         enforce(&policy);
         for br_netfilter in ["0", "1"] {
             for node in ["n1", "n2"] {
                 enter(node);
                 // Without the module, there is nothing to switch on.
-                let setting = std::path::Path::new("/proc/sys/net/bridge/bridge-nf-call-iptables");
-                assert!(!setting.exists() || fs::write(setting, br_netfilter).is_ok());
+                for setting in ["ip", "ip6"].map(|ip| format!("/proc/sys/net/bridge/bridge-nf-call-{ip}tables")) {
+                    assert!(!fs::exists(&setting).unwrap() || fs::write(setting, br_netfilter).is_ok());
+                }
             }
-            for from in GUESTS.into_iter().chain([LAN, LAPTOP]) {
+            let guests = families.clone().flat_map(|family| GUESTS.map(|guest| (guest, family)));
+            for (from, family) in guests.chain([(LAN, Side::V4), (LAPTOP, Side::V4)]) {
                 enter(from);
-                let others = [LAN, INTERNET[0], INTERNET[1]].into_iter().filter(|_| GUESTS.contains(&from));
-                for (to, knock) in GUESTS.into_iter().chain(others).flat_map(|to| KNOCKS.map(|knock| (to, knock))) {
-                    let (to, knock) = (to.parse().unwrap(), knock.parse().unwrap());
-                    let passes = matches!(policy.decide(from.parse().unwrap(), to, knock), Decision::Passes(_));
+                let others = beyond(family).into_iter().filter(|_| GUESTS.contains(&from));
+                for (to, knock) in
+                    of_guests(family).into_iter().chain(others).flat_map(|to| KNOCKS.map(|knock| (to, knock)))
+                {
+                    let (source, knock) = (family.address(from.parse().unwrap()), knock.parse().unwrap());
+                    let passes = matches!(policy.decide(source, to, knock), Decision::Passes(_));
                     assert_eq!(
                         answers(to, knock, passes),
                         passes,
@@ -313,7 +363,7 @@ fn speed_of_a_stream_between_namespaces() {
         return;
     }
     enter(GUESTS[1]);
-    let listener = TcpListener::bind("0.0.0.0:9").unwrap();
+    let listener = TcpListener::bind("[::]:9").unwrap();
     thread::spawn(move || {
         let mut buffer = vec![0; 1 << 20];
         listener
@@ -321,13 +371,18 @@ fn speed_of_a_stream_between_namespaces() {
             .flatten()
             .for_each(|mut stream| while stream.read(&mut buffer).is_ok_and(|read| read > 0) {});
     });
-    let rate = |policy: &Policy| {
+    let rate_to = |policy: &Policy, to: IpAddr| {
         enforce(policy);
         enter(GUESTS[0]);
-        let (mut stream, began, mib) = (TcpStream::connect((GUESTS[1], 9)).unwrap(), Instant::now(), vec![0; 1 << 20]);
+        let (mut stream, began, mib) = (TcpStream::connect((to, 9)).unwrap(), Instant::now(), vec![0; 1 << 20]);
         (0..4096).for_each(|_| stream.write_all(&mib).unwrap());
         4096.0 / began.elapsed().as_secs_f64()
     };
+    let (to, open) = (GUESTS[1].parse().unwrap(), Policy { ipv6: Some(prefix()), ..Policy::default() });
+    let rate = |policy: &Policy| rate_to(policy, IpAddr::V4(to));
+    let mut ratios = [(); 9].map(|()| rate_to(&open, prefix().address(to).into()) / rate(&open));
+    ratios.sort_by(f64::total_cmp);
+    writeln!(io::stdout(), "measured: IPv6 has {:.2} of the speed of IPv4", ratios[4]).unwrap();
     // The stream's own rule is the last one.
     for (count, outside) in [(1000, Outside::All), (1000, Outside::None), (10_000, Outside::All)] {
         let app = |number: u32| selector(&format!("app={}", number % (count / 5))).unwrap();
@@ -338,7 +393,7 @@ fn speed_of_a_stream_between_namespaces() {
         let rules = Vec::from_iter((0..count / 5).rev().map(allow).chain([Rule::Isolate("team".to_owned())]));
         let began = Instant::now();
         let policy = Policy::new(&rules, &vms, &[]);
-        load(1, &text::render(&layout(1), &policy, &BTreeSet::new()));
+        load(1, &text::render(&layout(1), &policy, &BTreeSet::new(), &Cards::new()));
         let loaded = began.elapsed();
         let mut ratios =
             [(); 9].map(|()| (rate(&policy), rate(&Policy::default()))).map(|(with, none)| (with / none, none));

@@ -4,13 +4,17 @@ use super::{LocalNode, RunError, end};
 use crate::{
     cluster::{membership::MemberState, own_record},
     config::Config,
-    daemon::{guest_services, vm_service::Started, workload::Workload},
+    daemon::{
+        guest_services,
+        vm_service::Started,
+        workload::{Workload, network_layout},
+    },
     doctor::{DevicesProbe, NodeDoctor},
     facts::Facts,
     guests::{
         end_lease::{Agree, end_lease},
         forwards::{self, Networks},
-        lan,
+        ipv6, lan,
         stop_guests::{StopGuestsError, StoppedGuests, stop_guests},
         usage,
     },
@@ -22,6 +26,7 @@ use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_control::ports::{Observer, Probe};
 use waifud_hypervisor::Accel;
+use waifud_model::ipv6::Prefix;
 use waifud_model::{network, node::Node, state::ClusterInfo};
 use waifud_storage::{images::Store, owner::Owner};
 use waifud_vms::jobs::Jobs;
@@ -80,7 +85,7 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
             cluster: cluster.cidr,
             consensus: consensus.clone(),
             observed: observer.observed(),
-            networks: Networks::new(config, gossip.clone()),
+            networks: Networks::new(config, consensus.clone(), gossip.clone()),
         };
         doctor.add_probe(forwards.probe());
         tracker.spawn(forwards.run(periodic.clone(), stop.clone()));
@@ -110,12 +115,22 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
     let (pools, published) = (jobs.pools.clone(), Default::default());
     let drives = Arc::new(Drives { me, consensus: consensus.clone(), gossip: gossip.clone(), pools, published });
     doctor.add_probe(drives.clone());
+    let ipv6 = Arc::new(ipv6::Service {
+        me,
+        layout: network_layout(config, cluster, record),
+        prefix: Prefix::of(cluster.id),
+        consensus: consensus.clone(),
+        gossip: gossip.clone(),
+        failure: Default::default(),
+    });
+    doctor.add_probe(ipv6.clone());
     let upkeep: [BoxFuture<'static, ()>; _] = [
         Box::pin(drives.watch(periodic.clone())),
         Box::pin(pass_accel_on(changing, accel, jobs.clone())),
         Box::pin(jobs.watch_replaced(me, periodic.clone())),
         Box::pin(own_record::report_libvirt(workload.hypervisor().health(), gossip.clone(), periodic.clone())),
         Box::pin(lan::publish(me, consensus.clone(), workload.hypervisor(), gossip.clone(), periodic.clone())),
+        Box::pin(ipv6.run(periodic.clone())),
         Box::pin(further.run(periodic.clone())),
         Box::pin(own_record::report_abilities(me, consensus.clone(), facts.clone(), periodic.clone())),
     ];

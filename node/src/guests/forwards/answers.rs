@@ -38,5 +38,9 @@ pub(super) async fn publish(wanted: watch::Receiver<BTreeSet<Check>>, gossip: Go
 }
 
 async fn answering(check: Check) -> Option<Check> {
-    matches!(timeout(WITHIN, TcpStream::connect((check.ip, check.port))).await, Ok(Ok(_))).then_some(check)
+    answers(check.ip.into(), check.port).await.then_some(check)
+}
+
+pub(super) async fn answers(ip: std::net::IpAddr, port: u16) -> bool {
+    matches!(timeout(WITHIN, TcpStream::connect((ip, port))).await, Ok(Ok(_)))
 }

@@ -7,7 +7,7 @@ use super::BUSY;
 use futures::future::try_join_all;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::IpAddr,
     time::{Duration, Instant},
 };
 use waifud_control::{forwards::Holder, ports::Observed};
@@ -23,9 +23,9 @@ const HANDOVER: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     /// When each address was last seen on a live host.
-    in_use: BTreeMap<Ipv4Addr, Instant>,
+    in_use: BTreeMap<IpAddr, Instant>,
     /// When another machine last answered for each address.
-    taken: BTreeMap<Ipv4Addr, Instant>,
+    taken: BTreeMap<IpAddr, Instant>,
 }
 
 impl Probes {
@@ -33,10 +33,10 @@ impl Probes {
     pub(super) async fn refused(
         &mut self,
         wanted: &Wanted,
-        holders: &BTreeMap<Ipv4Addr, Holder>,
+        holders: &BTreeMap<IpAddr, Holder>,
         observed: &Observed,
         host: &Interfaces,
-    ) -> BTreeSet<Ipv4Addr> {
+    ) -> BTreeSet<IpAddr> {
         let live = observed.nodes.values().filter(|seen| seen.alive);
         self.in_use.extend(live.flat_map(|seen| seen.floating.iter().flatten()).map(|(at, _)| (*at, Instant::now())));
         self.in_use.retain(|at, seen| holders.contains_key(at) && seen.elapsed() < HANDOVER);
@@ -72,21 +72,23 @@ impl Probes {
 /// A sentence for each of these addresses that is in use. Each comes with the MAC addresses whose answers do not count.
 pub(super) async fn strangers(
     host: &Interfaces,
-    addresses: &BTreeMap<Ipv4Addr, Vec<Mac>>,
-) -> Result<BTreeMap<Ipv4Addr, String>, NetworkError> {
+    addresses: &BTreeMap<IpAddr, Vec<Mac>>,
+) -> Result<BTreeMap<IpAddr, String>, NetworkError> {
     let mut found = BTreeMap::new();
-    let mut by_interface = BTreeMap::<_, Vec<_>>::new();
+    let (mut by_interface, mut written) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for &at in addresses.keys() {
         if let Some(interface) = host.owns(at) {
             found.insert(at, format!("{at} is a host's own address, on its interface {interface}"));
-        } else if let Some(interface) = host.towards(at) {
-            by_interface.entry(interface).or_default().push(at);
+        } else if let Some((interface, whole)) = host.towards(at).zip(host.completed(at)) {
+            by_interface.entry(interface).or_default().push(whole);
+            written.insert(whole, at);
         }
     }
     let asked = Vec::from_iter(by_interface.into_iter().map(|(interface, addresses)| answering(interface, addresses)));
-    for (at, mac) in try_join_all(asked).await?.into_iter().flatten() {
+    for (whole, mac) in try_join_all(asked).await?.into_iter().flatten() {
+        let at = written.get(&whole).copied().unwrap_or(whole);
         if !addresses.get(&at).is_some_and(|ours| ours.contains(&mac)) {
-            found.insert(at, format!("another machine answers for {at}, with the MAC address {mac}"));
+            found.insert(at, format!("another machine answers for {whole}, with the MAC address {mac}"));
         }
     }
     Ok(found)

@@ -50,13 +50,13 @@ fn held_by(cluster: &Cluster, address: &str, holder: usize) -> Result<()> {
 }
 
 /// Fetches a page ten times a second, and logs the time of each success.
-fn poll(client: &Host, url: &str) -> Result<Process> {
+pub(super) fn poll(client: &Host, url: &str) -> Result<Process> {
     let script = format!("for _ in $(seq 9000); do curl -sf -m 0.5 -o /dev/null {url} && date +%s.%N; sleep 0.1; done");
     client.spawn("sh", ["-c", &script])
 }
 
 /// Waits for the next success, and returns the most seconds between two.
-fn longest_gap(poller: &Process) -> Result<f64> {
+pub(super) fn longest_gap(poller: &Process) -> Result<f64> {
     let times = || Vec::from_iter(poller.log().lines().filter_map(|line| line.parse::<f64>().ok()));
     let known = times().len();
     let times = eventually("another page", SOON, || Some(times()).filter(|times| times.len() > known))?;

@@ -22,11 +22,14 @@ pub struct ClusterSpec {
     /// How long a replica's node must be lost before another node gets the replica: `30s` to `30d`. The default is `10m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heal_after: Option<String>,
+    /// Whether VMs have IPv6. At first they do if the first host had a global address and a default route.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<bool>,
 }
 
 impl Kind for ClusterSpec {
     const INFO: Info =
-        Info { kept: &["time_zone"], is_swept: false, is_given: true, ..Info::new("cluster", "Cluster", &[]) };
+        Info { kept: &["time_zone", "ipv6"], is_swept: false, is_given: true, ..Info::new("cluster", "Cluster", &[]) };
 }
 
 /// The settings of a node that has joined the cluster.

@@ -80,6 +80,10 @@ pub struct VmStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<schema::Sighting>)]
     pub met: Vec<SeenBy>,
+    /// Its IPv6 address in the cluster's network, once the guest has taken that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = Ipv6)]
+    pub ipv6: Option<std::net::Ipv6Addr>,
     /// The addresses that the guest uses on its cards on bridges. It chooses them, so they prove nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]

@@ -7,7 +7,7 @@ use crate::ports::Observed;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
 };
 use waifud_model::{
     firewall::{Closed, Knock, Server, StorageAccess, StorageClient},
@@ -25,7 +25,7 @@ pub type Connection = (Ipv4Addr, Ipv4Addr, Knock);
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
-    addresses: BTreeMap<NodeId, BTreeSet<Ipv4Addr>>,
+    addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     servers: BTreeMap<NodeId, BTreeSet<Server>>,
     places: Places,
     settled: BTreeSet<Server>,
@@ -75,9 +75,9 @@ impl Memory {
     }
 
     /// `nodes` are the addresses by which the nodes know each other.
-    pub fn closed(&self, mut nodes: BTreeSet<Ipv4Addr>, access: &[StorageAccess], vms: &[Vm]) -> Closed {
+    pub fn closed(&self, mut nodes: BTreeSet<IpAddr>, access: &[StorageAccess], vms: &[Vm]) -> Closed {
         let waiting = &self.all_servers() - &self.settled;
-        let is_waiting = |address: &&Ipv4Addr| waiting.iter().any(|server| server.1 == **address);
+        let is_waiting = |address: &&IpAddr| waiting.iter().any(|server| server.1 == **address);
         nodes.extend(self.addresses.values().flatten().filter(|address| !is_waiting(address)));
         let mut opened = BTreeSet::new();
         for one in access {
@@ -85,7 +85,7 @@ impl Memory {
                 opened.extend(vms.iter().filter(|vm| one.is_for(vm)).map(|vm| (vm.ip, *server)));
             }
         }
-        Closed { nodes, servers: self.settled.clone(), opened }
+        Closed { nodes, servers: self.settled.clone(), opened, ipv6: None }
     }
 
     fn all_servers(&self) -> BTreeSet<Server> {
@@ -131,7 +131,7 @@ mod tests {
     fn informed() -> (Memory, [NodeId; 2]) {
         let members = [1, 2].map(NodeId::from_random);
         let seen = NodeSeen {
-            addresses: Some([CEPH[0].1, Ipv4Addr::new(100, 64, 0, 2)].into()),
+            addresses: Some([CEPH[0].1.into(), [100, 64, 0, 2].into()].into()),
             borders: Some(Borders { own_servers: CEPH.into(), ..Borders::default() }),
             ..NodeSeen::default()
         };
@@ -164,11 +164,11 @@ mod tests {
         let access = memory.settle(&[], &vms, &open);
         assert_eq!(access, [StorageAccess { storage: Storage::Ceph, client: StorageClient::Vm(vms[0].id) }]);
         let waiting = memory.closed(BTreeSet::new(), &[], &vms);
-        assert!(waiting.servers == [NAS].into() && !waiting.nodes.contains(&CEPH[0].1), "{waiting:?}");
+        assert!(waiting.servers == [NAS].into() && !waiting.nodes.contains(&CEPH[0].1.into()), "{waiting:?}");
 
         assert_eq!(memory.settle(&access, &vms, &open), []);
         let closed = memory.closed(BTreeSet::new(), &access, &vms);
-        assert!(closed.nodes.contains(&CEPH[0].1) && !memory.has_new_servers());
+        assert!(closed.nodes.contains(&CEPH[0].1.into()) && !memory.has_new_servers());
         assert_eq!(closed.opened, CEPH.map(|server| (vms[0].ip, server)).into());
         assert_eq!(memory.settle(&[], &vms, &open), [], "an exception that was deleted does not return");
     }

@@ -11,7 +11,7 @@ use waifud_model::{
     vm::{ImageRef, VmSpec},
 };
 
-const AT: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 50);
+const AT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 50));
 
 fn node(n: u8) -> NodeId {
     NodeId::from_random(n.into())

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     str::FromStr,
     sync::Arc,
 };
@@ -142,7 +142,9 @@ pub struct NodeSeen {
     /// The VMs whose guests are cut off the network, because their leases have run out.
     pub silenced: BTreeSet<VmId>,
     /// The addresses that its guests use on bridges.
-    pub lan: BTreeMap<VmId, Vec<std::net::IpAddr>>,
+    pub lan: BTreeMap<VmId, Vec<IpAddr>>,
+    /// The IPv6 addresses that its guests have taken; see [`Self::ipv6_of`].
+    pub ipv6: BTreeMap<VmId, Vec<Ipv6Addr>>,
     /// The health of its running apps.
     pub apps: BTreeMap<VmId, AppHealth>,
     /// The TCP ports that answer in its guests, of those that share a forward.
@@ -153,9 +155,9 @@ pub struct NodeSeen {
     pub networks: Option<HostNetworks>,
     /// The floating addresses that it holds, each with whether it [is shared](crate::forwards::Holder::is_shared). None if it
     /// runs 0.4.0.
-    pub floating: Option<BTreeMap<Ipv4Addr, bool>>,
+    pub floating: Option<BTreeMap<IpAddr, bool>>,
     /// All its addresses, except its gateway and floating ones; none if it runs 0.4.0.
-    pub addresses: Option<BTreeSet<Ipv4Addr>>,
+    pub addresses: Option<BTreeSet<IpAddr>>,
     /// None if it is a witness or runs 0.4.0.
     pub borders: Option<Borders>,
     pub images: BTreeSet<Blake3>,
@@ -164,8 +166,12 @@ pub struct NodeSeen {
 }
 
 impl NodeSeen {
+    pub fn ipv6_of(&self, vm: VmId) -> Option<Ipv6Addr> {
+        self.ipv6.get(&vm)?.first().copied()
+    }
+
     /// Whether it reports that it holds this floating address.
-    pub fn holds(&self, at: Ipv4Addr) -> bool {
+    pub fn holds(&self, at: IpAddr) -> bool {
         self.floating.as_ref().is_some_and(|held| held.contains_key(&at))
     }
 
@@ -229,7 +235,7 @@ impl Observed {
 
     /// The MAC addresses that may answer for a floating address without a conflict: those of its holders, and of hosts of
     /// 0.4.0, which do not report that. The hosts in `except` do not count.
-    pub fn macs_of_holders(&self, at: Ipv4Addr, except: &BTreeSet<NodeId>) -> Vec<Mac> {
+    pub fn macs_of_holders(&self, at: IpAddr, except: &BTreeSet<NodeId>) -> Vec<Mac> {
         let hosts = self.nodes.iter().filter(|(id, _)| !except.contains(id)).map(|(_, seen)| seen);
         let holders = hosts.filter(|seen| seen.floating.is_none() || seen.holds(at));
         holders.flat_map(|seen| &seen.networks).flat_map(|networks| networks.macs.clone()).collect()

@@ -238,6 +238,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         cpu_percent: usage.cpu,
         memory_used: usage.memory,
         met: report.map(|report| report.seen_by.iter().collect()).unwrap_or_default(),
+        ipv6: of_running.and_then(|owner| owner.ipv6_of(vm.id)),
         lan_addresses: of_running.and_then(|owner| owner.lan.get(&vm.id)).cloned().unwrap_or_default(),
         unseen: runs && report.is_some_and(|report| report.unseen),
         // A report about an older generation may be from before the VM was recreated.

@@ -31,13 +31,13 @@ const PORTS = {
 const AT = {
   name: "at",
   label: "Floating address",
-  hint: `Optional. ${FREE_ADDRESS} Without one, the ports are opened on every host.`,
+  hint: `Optional. ${FREE_ADDRESS} Without one, the ports are opened on every host. ::50 follows the LAN's IPv6 prefix.`,
 };
 /** @type {Field} */
 const FROM = {
   name: "from",
   label: "From",
-  hint: "Optional. The networks or addresses that may connect, separated by commas. A host's public address, and a port that the firewall closes, are opened only with these.",
+  hint: "Optional. The networks or addresses that may connect, separated by commas. A host's public address, and a port that the firewall closes, are opened only with these. ::/0 adds IPv6 for everyone.",
 };
 
 /** @param {Api.Forward} forward @returns {Cell} */

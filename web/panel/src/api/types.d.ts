@@ -40,7 +40,7 @@ declare namespace Api {
   type CloudInitSaved = { "generation": number; "instance_id"?: string; "warnings"?: string[] };
   type ClusterBackup = { "password": string };
   type ClusterObject = { "name": string; "revision": string; "secrets": string[]; "spec": ObjectSpec; "status": Record<string, string> };
-  type ClusterSettings = { "heal_after"?: number; "overcommit": Overcommit; "time_zone": string };
+  type ClusterSettings = { "heal_after"?: number; "ipv6"?: boolean; "overcommit": Overcommit; "time_zone": string };
   type ClusterStatus = { "advice": Advice[]; "answered_by": string; "ca"?: string; "cidr": string; "feature_level": number; "id": string; "leader"?: string; "members": Member[]; "quorum": boolean; "state": StateDigest; "term": number; "vms": number };
   type ClusterUpgrade = { "feature_level": number; "newest": number; "waits_for": NodeEvidence[] };
   type Datasource = ("no_cloud" | "ec2" | "open_stack");
@@ -100,7 +100,7 @@ declare namespace Api {
   type Migration = { "done"?: number; "id": string; "mode": string; "phase": string; "to": string; "total"?: number };
   type MigrationPlan = { "bytes": number; "erases"?: string[]; "from": string; "left_behind": string[]; "mode": string; "notes"?: string[]; "obstacles": Obstacle[]; "reason": string; "seconds"?: number; "snapshots": number; "task"?: string; "to"?: string; "vm": string };
   type NamedDiskFile = { "file": DiskFile; "name": string };
-  type Net = { "cidr": string; "domain": string; "nodes": NodeNet[]; "peers_subnet"?: string };
+  type Net = { "cidr": string; "domain": string; "ipv6"?: string; "nodes": NodeNet[]; "peers_subnet"?: string };
   type NetCheck = { "allowed": boolean; "command"?: string; "condition"?: string; "note"?: string; "reason": string };
   type NetPeer = { "created_at": Time; "ip": string; "key": string; "name": string };
   type NetPeerCreate = { "key": string; "name": string };
@@ -156,7 +156,7 @@ declare namespace Api {
   type Schedule = { "at"?: string; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "next_at"?: Time; "vm"?: string };
   type ScrapeTargets = { "labels": Record<string, string>; "targets": string[] };
   type Session = { "backup_targets"?: string[]; "backups"?: boolean; "cookie": boolean; "ends_at_sign_out"?: boolean; "expires_at"?: Time; "max_life"?: string; "name": string; "outside"?: string; "person"?: string; "reaches_scope"?: boolean; "role": Role; "scope": Record<string, string>; "token_id"?: string };
-  type SettingsUpdate = { "heal_after"?: number; "overcommit_disk"?: number; "running_only"?: boolean; "time_zone"?: string };
+  type SettingsUpdate = { "heal_after"?: number; "ipv6"?: boolean; "overcommit_disk"?: number; "running_only"?: boolean; "time_zone"?: string };
   type Shutdown = { "left_out": NodeEvidence[]; "nodes": string[] };
   type Sighting = ("lease" | "arp" | "agent" | "metadata");
   type SignIn = { "token": string };
@@ -205,7 +205,7 @@ declare namespace Api {
   type VmSafety = { "automatic": boolean; "backup": BackupStatus; "id": string; "loses_quorum": boolean; "loses_since"?: Time; "node": string; "starts_on"?: string; "state": SafetyState; "survives_in"?: Survivor; "to_do"?: string; "vm": string; "why"?: string };
   type VmSetting = { "choices": string[]; "default": unknown; "help": string; "name": string; "since": number; "waits": boolean };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
-  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "app"?: AppHealth; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "deletion_is_final"?: boolean; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "origins"?: Origins; "pending": boolean; "protection"?: Protection; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
+  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "app"?: AppHealth; "boot_warning"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "deletion_is_final"?: boolean; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "ipv6"?: string; "lan_addresses"?: string[]; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "origins"?: Origins; "pending": boolean; "protection"?: Protection; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
   type VmUpdate = { "also_reaches"?: string; "any_mac"?: boolean; "autostart"?: boolean; "backup_without"?: string; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cluster_card"?: boolean; "confirm_losses"?: boolean; "cpu_features"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "devices"?: string; "disk"?: number; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: string; "expires"?: string; "failover"?: string; "firmware"?: Firmware; "further_addresses"?: string; "generation_id"?: boolean; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "max_loss"?: string; "memory"?: number; "memory_max"?: number; "multiqueue"?: boolean; "nested"?: boolean; "net_rate"?: string; "node_labels"?: string; "os"?: string; "outside"?: string; "passive"?: boolean; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "secure_boot"?: boolean; "spread"?: string; "start_after"?: string; "time_zone"?: string; "tpm"?: boolean; "update_at"?: string; "update_system"?: boolean; "upgrade_hardware"?: boolean; "video_memory"?: string; "virtio_mem"?: boolean; "vlans"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
   type VmUpdatePreview = { "changes": Change[]; "losses"?: Loss[]; "vm": Vm };

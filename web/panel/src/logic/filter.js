@@ -63,7 +63,7 @@ function hasSafety(state, { lines, problem }) {
 function term(word, safety) {
   const at = word.indexOf("=");
   if (at < 0 && /^\d+\.[\d.]*$/.test(word))
-    return (vm) => [vm.ip, ...(vm.status.lan_addresses ?? [])].some((ip) => ip?.startsWith(word));
+    return (vm) => [vm.ip, vm.status.ipv6, ...(vm.status.lan_addresses ?? [])].some((ip) => ip?.startsWith(word));
   if (at < 0) return (vm) => matchesName(word.toLowerCase(), vm.name);
   const key = word.slice(0, at);
   const value = word.slice(at + 1);

@@ -5,7 +5,7 @@ const HTTP_PORTS = [80, 3000, 5000, 8000, 8008, 8080, 8081, 8096, 8123, 8888, 90
 const HTTPS_PORTS = [443, 8443, 9443];
 
 /** An address alone is a network of one. @param {string} text */
-export const networkOf = (text) => (text.includes("/") ? text : `${text}/32`);
+export const networkOf = (text) => (text.includes("/") ? text : `${text}/${text.includes(":") ? 128 : 32}`);
 
 /** The items of a field From. Commas alone must not stand for everyone. @param {string} text */
 export function sourcesOf(text) {
@@ -37,8 +37,8 @@ export function webUrl({ ports = "", cluster, at, addresses }, browserHost) {
   if (!outer || !addresses.length || !(isSecure || HTTP_PORTS.includes(Number(inner)))) return undefined;
   // `waifuctl panel` serves on localhost, and the cluster's own address offers only the API. No forward is open at those.
   const isName = !/^([\d.]+|\[.*\]|localhost)$/.test(browserHost);
-  const isOpen = isName || addresses.some(({ address }) => address === browserHost);
-  const host = at ?? (isOpen ? browserHost : addresses[0].address);
+  const hosts = addresses.map(({ address }) => (address.includes(":") ? `[${address}]` : address));
+  const host = !at && (isName || hosts.includes(browserHost)) ? browserHost : hosts[0];
   return `${isSecure ? "https" : "http"}://${host}${outer === (isSecure ? "443" : "80") ? "" : `:${outer}`}`;
 }
 
@@ -51,7 +51,7 @@ export const guestPorts = ({ ports }) => ports?.replace(/^.*:/, "") ?? "all";
 
 /** @param {Api.Forward} forward */
 export function openText({ at, addresses }) {
-  if (at) return addresses.length ? `${at}, held by ${addresses[0].node}` : `No node holds ${at}`;
+  if (at) return addresses.length ? `${addresses[0].address}, held by ${addresses[0].node}` : `No node holds ${at}`;
   return addresses.map(({ address, node }) => `${address} (${node})`).join(", ") || "No live host";
 }
 

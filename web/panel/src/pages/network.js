@@ -79,6 +79,7 @@ export default view(html, (life) => {
     }),
     facts: factList(() => [
       ["Network of all VMs", store.net?.cidr],
+      ["IPv6", store.net && (store.net.ipv6 ?? "Off. Switch it on under Nodes, in Cluster settings.")],
       ["Subnet of laptops", store.net?.peers_subnet],
       ["Names", store.net && { text: `NAME.${store.net.domain}`, class: "mono" }],
     ]),

@@ -23,8 +23,11 @@ test("a link uses an address at which the forward is open", () => {
   const url = (host, more) => webUrl({ ports: "80/tcp", addresses, ...more }, host);
   assert.equal(url("192.0.2.2"), "http://192.0.2.2");
   for (const host of ["localhost", "127.0.0.1", "[::1]", at]) assert.equal(url(host), "http://192.0.2.1");
-  assert.equal(url("n2.lan", { at }), `http://${at}`);
-  assert.equal(url("n2.lan", { at, cluster: true, ports: "7443/tcp" }), `https://${at}:7443`);
+  const held = { at, addresses: [{ address: at, node: "n2" }] };
+  assert.equal(url("n2.lan", held), `http://${at}`);
+  assert.equal(url("n2.lan", { ...held, cluster: true, ports: "7443/tcp" }), `https://${at}:7443`);
+  const suffix = { at: "::50", addresses: [{ address: "2001:db8::50", node: "n2" }] };
+  assert.equal(url("n2.lan", suffix), "http://[2001:db8::50]");
   assert.equal(url("n2.lan", { at, addresses: [] }), undefined);
 });
 

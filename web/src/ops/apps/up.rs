@@ -106,7 +106,11 @@ pub(super) async fn check(job: &mut Job, files: &AppUp) -> Result<(AppPlan, Forw
     let (cluster, mut present) = job.app.consensus.read(|view| Ok((view.cluster()?, view.forwards()?))).await?;
     present.retain(|forward| forward.target == ForwardTarget::Vm(id));
     let of_hosts = observed.nodes.values().flat_map(|seen| &seen.networks).flat_map(|own| &own.addresses);
-    let networks = of_hosts.copied().chain(cluster.map(|cluster| cluster.cidr)).map(|net| net.trunc().to_string());
+    let networks = of_hosts
+        .copied()
+        .filter(|own| own.addr().is_ipv4())
+        .chain(cluster.map(|cluster| cluster.cidr.into()))
+        .map(|net| net.trunc().to_string());
     let stdin = serde_json::to_vec(&ForGuest { files, networks: networks.collect() });
     let stdin = stdin.ok().filter(|json| json.len() <= STDIN_MAX);
     let stdin = stdin.ok_or_else(|| wrong("files", format!("they exceed {} MiB; use an archive", STDIN_MAX >> 20)))?;

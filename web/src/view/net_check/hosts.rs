@@ -1,11 +1,12 @@
 //! What the hosts' own packet filters do to a connection between a VM and the outside, as `node/net/src/firewall.rs` has it.
 
-use super::{End, World, advertised, is_plain, limited, no, provided, yes};
-use std::net::Ipv4Addr;
+use super::{End, World, is_plain, limited, no, provided, yes};
+use std::net::IpAddr;
 use waifud_api::firewall::NetCheck;
 use waifud_model::{
-    firewall::{Borders, Knock, spelled},
-    forward::Forward,
+    firewall::{Borders, Knock, ServerKind, spelled},
+    forward::{Forward, is_global},
+    ipv6::{self, Family},
     level, network,
     node::Node,
     vm::Vm,
@@ -13,29 +14,34 @@ use waifud_model::{
 
 impl World {
     /// Whether a forward is at this address of a host, or at any.
-    pub(super) fn is_opened(&self, forward: &Forward, node: &Node, named: Option<Ipv4Addr>) -> bool {
+    pub(super) fn is_opened(&self, forward: &Forward, node: &Node, named: Option<IpAddr>) -> bool {
         match self.observed.seen(node.id).and_then(|seen| seen.networks.as_ref()) {
             Some(own) => {
                 let mut all = own.addresses.iter().map(|own| own.addr());
                 all.any(|address| named.is_none_or(|named| named == address) && forward.opens(address))
             }
-            None => named.map_or(forward.at.is_none(), |named| !node.subnet.contains(&named) && forward.opens(named)),
+            None => named.map_or(forward.at.is_none(), |named| !self.is_inside(named) && forward.opens(named)),
         }
     }
 
-    pub(super) fn is_held(&self, floating: Ipv4Addr) -> bool {
+    pub(super) fn floats_at(&self, forward: &Forward, address: IpAddr) -> bool {
+        let mut hosts = self.observed.nodes.values().filter_map(|seen| seen.networks.as_ref());
+        forward.at.is_some_and(|at| at == address || hosts.any(|host| host.completed(at) == Some(address)))
+    }
+
+    pub(super) fn is_held(&self, floating: IpAddr) -> bool {
         let mut live = self.nodes.iter().filter_map(|node| self.observed.alive(node.id)?.networks.as_ref());
         live.any(|own| own.can_hold(floating))
     }
 
-    pub(super) fn towards_node(&self, vm: &Vm, node: &Node, named: Option<Ipv4Addr>, knock: Knock) -> NetCheck {
-        let gateway = network::gateway(node.subnet);
-        let (address, is_own) = (named.or_else(|| advertised(node)).unwrap_or(gateway), node.id == vm.node);
-        let is_further = !is_own && address != gateway && advertised(node) != Some(address);
+    pub(super) fn towards_node(&self, vm: &Vm, node: &Node, named: Option<IpAddr>, knock: Knock) -> NetCheck {
+        let gateway = self.family.address(network::gateway(node.subnet));
+        let (address, is_own) = (named.or_else(|| self.advertised(node)).unwrap_or(gateway), node.id == vm.node);
+        let is_further = !is_own && address != gateway && self.advertised(node) != Some(address);
         let closed = || no(format!("{} is a node, whose own ports are closed to VMs", node.name));
         match knock {
             _ if is_further && self.level < level::FIFTH => self.towards_outside(vm, address, knock),
-            Knock::Port(53, _) if named == Some(gateway) => yes("every gateway answers for names"),
+            Knock::Port(53, _) if named == Some(gateway) && gateway.is_ipv4() => yes("every gateway answers for names"),
             _ if address == gateway && node.is_witness() => {
                 no(format!("{} is a witness, without a gateway", node.name))
             }
@@ -53,8 +59,8 @@ impl World {
         }
     }
 
-    pub(super) fn towards_outside(&self, vm: &Vm, address: Ipv4Addr, knock: Knock) -> NetCheck {
-        let is_floating = self.forwards.iter().any(|forward| forward.at == Some(address));
+    pub(super) fn towards_outside(&self, vm: &Vm, address: IpAddr, knock: Knock) -> NetCheck {
+        let is_floating = self.forwards.iter().any(|forward| self.floats_at(forward, address));
         if is_floating && knock != Knock::Ping {
             return no(format!("{address} is a floating address, where VMs reach only the forwards to VMs"));
         }
@@ -62,7 +68,7 @@ impl World {
             return no(format!("no live host can hold {address}"));
         }
         let ends = (End::Vm(vm.clone().into()), End::Address(address));
-        let check = self.by_rules((&ends.0, vm.ip), (&ends.1, address), knock);
+        let check = self.by_rules((&ends.0, self.address(vm)), (&ends.1, address), knock);
         if !check.allowed || self.laptops.iter().any(|laptop| laptop.ip == address) {
             return check;
         }
@@ -78,19 +84,28 @@ impl World {
         if knock != Knock::Ping && borders.other_nodes.contains(&address) {
             return no(format!("{address} is a node's, whose own ports are closed to VMs"));
         }
-        let is_opened = borders.no_masquerade.iter().any(|network| network.contains(&address));
-        let may_be_closed = network::TAILNET.contains(&address) && !is_opened;
+        let may_be_closed = match address {
+            IpAddr::V4(ip) => {
+                network::TAILNET.contains(&ip) && !borders.no_masquerade.iter().any(|network| network.contains(&ip))
+            }
+            IpAddr::V6(ip) => ipv6::TAILNET.contains(&ip),
+        };
+        let has_no_route = address.is_ipv6() && !self.is_near(address) && !self.has_global_ipv6(vm);
+        let check = provided(check, has_no_route.then(|| "its node gets a global IPv6 address".to_owned()));
         provided(check, may_be_closed.then(|| format!("{address} is not in the tailnet of its node")))
     }
 
     /// Whether the hosts let a machine connect to a VM's own address, and on which condition.
-    pub(super) fn way_in(&self, address: Ipv4Addr, vm: &Vm) -> Result<Option<String>, String> {
+    pub(super) fn way_in(&self, address: IpAddr, vm: &Vm) -> Result<Option<String>, String> {
         if self.laptops.iter().any(|laptop| laptop.ip == address) {
             return Ok(None);
         }
         if self.is_inside(address) {
             return Err(format!("no VM and no laptop has {address}"));
         }
+        let IpAddr::V4(address) = address else {
+            return Err("the outside has no route to the IPv6 addresses of VMs".to_owned());
+        };
         let route = format!("{address} has a route to {}", vm.ip);
         // The node of its subnet passes packets on.
         let ways = self.nodes.iter().filter(|node| node.id == vm.node || node.subnet.contains(&vm.ip));
@@ -118,17 +133,44 @@ impl World {
         self.observed.seen(vm.node)?.borders.as_ref()
     }
 
-    fn is_inside(&self, address: Ipv4Addr) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.cidr.contains(&address))
+    fn is_inside(&self, address: IpAddr) -> bool {
+        match (address, self.family) {
+            (IpAddr::V4(ip), _) => self.cluster.as_ref().is_some_and(|cluster| cluster.cidr.contains(&ip)),
+            (IpAddr::V6(ip), family) => matches!(family, Family::V6(prefix) if prefix.whole().contains(&ip)),
+        }
     }
 
-    fn in_closed(&self, vm: &Vm, address: Ipv4Addr) -> Option<NetCheck> {
-        let network = self.borders(vm)?.closed.iter().find(|network| network.contains(&address))?;
-        Some(no(format!("the node of {} has {network} in [network] closed", vm.name)))
+    /// Whether it is of IPv6, and private or around a node.
+    fn is_near(&self, address: IpAddr) -> bool {
+        let of_nodes = self.observed.nodes.values().flat_map(|seen| seen.addresses.iter().flatten().copied());
+        ipv6::near(of_nodes).iter().any(|network| network.contains(&address))
+    }
+
+    fn has_global_ipv6(&self, vm: &Vm) -> bool {
+        let own = self.observed.seen(vm.node).and_then(|seen| seen.addresses.as_ref());
+        own.into_iter().flatten().any(|ip| ip.is_ipv6() && is_global(*ip))
+    }
+
+    fn in_closed(&self, vm: &Vm, address: IpAddr) -> Option<NetCheck> {
+        let (Borders { closed, open_ipv6, .. }, name) = (self.borders(vm)?, &vm.name);
+        if let Some(network) = closed.iter().find(|network| network.contains(&address)) {
+            return Some(no(format!("the node of {name} has {network} in [network] closed")));
+        }
+        let is_unopened = matches!(address, IpAddr::V6(ip) if !open_ipv6.iter().any(|network| network.contains(&ip)));
+        (!closed.is_empty() && is_unopened && self.is_near(address)).then(|| {
+            no(format!(
+                "the node of {name} has networks in [network] closed, and {address} is near and not in open_ipv6"
+            ))
+        })
     }
 
     /// None unless the connection is for a server of a pool or a target.
-    fn towards_storage(&self, vm: &Vm, address: Ipv4Addr, knock: Knock) -> Option<NetCheck> {
+    fn towards_storage(&self, vm: &Vm, address: IpAddr, knock: Knock) -> Option<NetCheck> {
+        let IpAddr::V4(address) = address else {
+            let Knock::Port(port, _) = knock else { return None };
+            let is_closed = ServerKind::ports_in_ipv6(self.is_near(address)).any(|ports| ports.contains(&port));
+            return is_closed.then(|| no("VMs reach the ports of NFS and Ceph only by IPv4"));
+        };
         let server = *self.borders(vm)?.closed_servers.iter().find(|server| server.serves(address, knock))?;
         if let Some(access) = self.settings.storage_access.iter().find(|access| access.opens(server, vm)) {
             return Some(yes(format!("by the exception \"{access}\"")));

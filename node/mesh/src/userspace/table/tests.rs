@@ -127,11 +127,11 @@ proptest! {
     ) {
         let mut peers: Vec<PeerConfig> = (1..5).map(|n| peer(n, &[])).collect();
         for (n, third, fourth, length) in &networks {
-            peers[usize::from(*n) - 1].allowed_ips.push(Ipv4Net::new_assert([10, 77, *third, *fourth].into(), *length));
+            peers[usize::from(*n) - 1].allowed_ips.push(IpNet::new_assert([10, 77, *third, *fourth].into(), *length));
         }
         let (table, _) = empty().next(&config(peers.clone()));
         for (third, fourth) in addresses {
-            let address = Ipv4Addr::new(10, 77, third, fourth);
+            let address = IpAddr::from([10, 77, third, fourth]);
             // Of equal prefixes the last wins.
             let expected = peers
                 .iter()

@@ -49,7 +49,7 @@ async fn nodes_and_storage_are_closed_except_to_chosen_guests() {
 
     let [nas, ceph] = [Server(ServerKind::Nfs, NAS), Server(ServerKind::Ceph, FURTHER)];
     let opened = [(ip(first), nas), (ip(second), ceph), (ip(on_server), ceph)].into();
-    close(&Closed { nodes, servers: [nas, ceph].into(), opened });
+    close(&Closed { nodes, servers: [nas, ceph].into(), opened, ipv6: None });
     let ends = [(NAS, 2049), (NAS, 445), (FURTHER, 3300), (FURTHER, 6801), (FURTHER, 22), (FURTHER, 7443)];
     let reached =
         |guest| Vec::from_iter(ends.iter().filter(|(to, port)| connect(guest, *to, *port).is_some()).map(|end| end.1));
@@ -59,5 +59,5 @@ async fn nodes_and_storage_are_closed_except_to_chosen_guests() {
     assert_eq!(reached(GUESTS[4]), [445]);
     enter(first);
     fs::write("/proc/sys/net/ipv4/ping_group_range", "0 0").unwrap();
-    assert!(answers(FURTHER, Knock::Ping, true));
+    assert!(answers(FURTHER.into(), Knock::Ping, true));
 }

@@ -41,6 +41,7 @@ function facts(vm) {
   );
   return [
     ...settings.map(withOrigin),
+    ["IPv6 address", vm.status.ipv6 ?? ""],
     ["In the LAN", vm.status.lan_addresses?.join(", ") ?? ""],
     ["Not in snapshots and backups", leftOut(vm)],
     ["CPUs", vm.cpus],
