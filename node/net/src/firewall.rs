@@ -186,8 +186,8 @@ pub(super) fn ruleset(layout: &NetworkLayout, access: &Access, closed: &Closed) 
         cards: cards(),
         guest_routers: access.guest_routers,
     };
-    // Rendering into memory cannot fail.
-    ruleset.render().unwrap_or_default()
+    // Rendering into memory cannot fail. It drops the end of the last line.
+    ruleset.render().unwrap_or_default() + "\n"
 }
 
 fn sets(layout: &NetworkLayout, access: &Access, closed: &Closed) -> String {

@@ -163,11 +163,12 @@ async fn only_the_host_that_reboots_in_its_turn_needs_no_help() {
         update: None,
     };
     for (actor, command) in [
-        (Actor::Local { node: node_id(2), uid: 0 }, RebootCommand::Begin(reboot.into())),
+        (Actor::Local { node: node_id(1), uid: 0 }, RebootCommand::Begin(reboot.into())),
         (Actor::Node(node_id(1)), RebootCommand::Advance(id, node_id(1), TurnPhase::Rebooting)),
     ] {
-        node.propose_as(actor, command.verb(), Command::Migration(MigrationCommand::Reboot(command))).await;
+        cluster.nodes[0].propose_as(actor, command.verb(), Command::Migration(MigrationCommand::Reboot(command))).await;
     }
+    node.get("/api/v1/vms?consistency=linearizable").await;
     cluster.cut();
     let advice = node.get("/api/v1/cluster").await.json()["advice"].clone();
     let remedy = |name: &str| {
