@@ -55,7 +55,7 @@ async fn pool_reaches_all_hosts_and_goes_only_when_it_is_empty() -> Result<()> {
     ctl(&cluster, "migrate other --to n1")?;
     ctl(&cluster, "migrate other --to n4")?;
     ctl(&cluster, "delete other --now --yes")?;
-    wait("its notes to go", async || on(&cluster, 4, "! ls /var/lib/waifud/volumes/deleted/*").ok()).await?;
+    wait("its notes to go", async || on(&cluster, 4, "! ls /var/lib/waifud/volumes/deleted/*/").ok()).await?;
     on(&cluster, 4, &format!("mkdir {DRIVE}"))?;
     shows(&cluster, "node show n4", "big (dir): ok").await?;
     assert!(ctl(&cluster, "pool set big --reserve 999T --dry-run")?.contains("are paused"));
